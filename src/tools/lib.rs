@@ -5,11 +5,12 @@
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::cast_possible_truncation))]
 
 pub mod cli;
-pub mod schemas;
 pub mod web;
 
+use ketcd_admin::admin;
 use ketcd_base::{client, config, net, protocol, security, sys, telemetry, types};
 use ketcd_cluster::{coordinator, embedded_etcd, metadata};
 use ketcd_formats::{migration, resources};
+use ketcd_records::{perf, records, schemas};
 use ketcd_service::{broker, handlers, node, server};
 use ketcd_storage::{log, tier};

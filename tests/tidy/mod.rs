@@ -41,9 +41,12 @@ const LAYERS: &[(&str, u8)] = &[
     ("broker", 6),
     ("handlers", 7),
     ("server", 8),
+    ("admin", 8),
     ("node", 9),
-    ("cli", 10),
-    ("web", 11),
+    ("records", 9),
+    ("perf", 9),
+    ("web", 10),
+    ("cli", 11),
     ("sim", 12),
 ];
 
@@ -110,7 +113,7 @@ const ACCESS_RULES: &[AccessRule] = &[
             "security/client.rs",
             "embedded_etcd/",
             // Measures this machine's loopback without a broker.
-            "cli/perf/",
+            "perf/",
         ],
         instead: "only the server, net and the embedded store open sockets",
     },

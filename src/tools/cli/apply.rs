@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
+use crate::admin::topic::usage::UsageQuery;
 use crate::cli::prelude::*;
 use crate::cli::terminal::input::stdin_text;
 use crate::cli::topic::tiers::mention_bucket;
-use crate::cli::topic::usage::UsageArgs;
 use crate::client::admin::AdminError;
 use crate::client::admin::configs::Resource;
 use crate::resources::current::{Current, Defaults};
@@ -65,7 +65,7 @@ pub struct ExportArgs {
 pub async fn apply(args: ApplyArgs) -> Outcome {
     let files = read(&args.paths)?;
     let wanted = &files.wanted;
-    let mut cluster = Cluster::connect(&args.common.connect).await?;
+    let mut cluster = connect(&args.common.connect).await?;
     let mut notes: Vec<String> = files.notes().collect();
     let present = read_cluster(&mut cluster, wanted, &args).await?;
     let mut owners = match stored::read(&mut cluster.first, &args.owner, wanted, &present).await {
@@ -133,14 +133,13 @@ async fn print_pruned(cluster: &mut Cluster, plan: &Plan, present: &Current) {
         return;
     }
     let size = pruned.iter().any(|change| change.deleted_topic().is_some());
-    let usages = UsageArgs { size, rate: None }.measure(cluster, &[]).await.unwrap_or_default();
+    let usages = UsageQuery { size, rate: None }.measure(cluster, &[]).await.unwrap_or_default();
     message!("the files no longer list:");
     for change in pruned {
         let details = change.deleted_topic().map(|name| {
             let partitions = present.topics.get(name).map_or(0, |topic| topic.replicas.len());
             let size = usages.of(name, None).size_bytes;
-            let size =
-                size.map_or("size unknown".to_owned(), |size| output::bytes(size) + " in all replicas");
+            let size = size.map_or("size unknown".to_owned(), |size| words::bytes(size) + " in all replicas");
             format!(": {}, {size}", count(partitions, "partition"))
         });
         message!("  {change}{}", details.unwrap_or_default());
@@ -161,7 +160,7 @@ fn read(paths: &[PathBuf]) -> Outcome<Files> {
     let mut files = Files::default();
     for path in paths {
         if path.as_os_str() == "-" {
-            let text = stdin_text().map_err(|error| CliError::cannot_read(Path::new("stdin"), &error))?;
+            let text = stdin_text().map_err(|error| Error::cannot_read(Path::new("stdin"), &error))?;
             files.add_text("stdin", Path::new("."), text);
         } else {
             files.add_path(path);
@@ -169,19 +168,19 @@ fn read(paths: &[PathBuf]) -> Outcome<Files> {
     }
     if !files.errors.is_empty() {
         for FileError { place, cause } in &files.errors {
-            CliError::failure(cause).at(place).print();
+            print_error(&Error::failure(cause).at(place));
         }
-        return Err(CliError::failure(format!(
+        return Err(Error::failure(format!(
             "{} in the files: nothing was changed",
             count(files.errors.len(), "error")
         )));
     }
     if files.documents == 0 {
         // With --prune, a wrong path would delete everything.
-        let error = CliError::failure("there is no KafkaTopic, KafkaUser or ClusterSettings in the files");
+        let error = Error::failure("there is no KafkaTopic, KafkaUser or ClusterSettings in the files");
         return Err(files
             .notes()
-            .fold(error, CliError::help)
+            .fold(error, Error::help)
             .help("to apply an empty set of resources, write only: kind: ClusterSettings"));
     }
     Ok(files)
@@ -190,7 +189,7 @@ fn read(paths: &[PathBuf]) -> Outcome<Files> {
 /// Continues without the stored owners, unless `--prune` needs them.
 fn without_owners(error: AdminError, prunes: bool, notes: &mut Vec<String>) -> Outcome {
     match (error.is(ErrorCode::InvalidRequest), prunes) {
-        (true, true) => Err(CliError::failure(
+        (true, true) => Err(Error::failure(
             "--prune is refused: this broker does not record which resources ketcd apply has created",
         )
         .help(
@@ -234,17 +233,14 @@ fn summary(plan: &Plan, dry_run: bool) -> Outcome {
             [change.to_string(), format!("    {why}")]
         });
         let verb = if dry_run { "cannot be made" } else { "not made" };
-        return Err(CliError {
-            details: lines.collect(),
-            ..CliError::failure(format!("{left} of {all} {verb}:"))
-        });
+        return Err(Error { details: lines.collect(), ..Error::failure(format!("{left} of {all} {verb}:")) });
     }
     match (plan.changes.is_empty(), dry_run) {
         (true, _) => message!("no changes"),
         (false, false) => message!("made {all}"),
         (false, true) => {
             message!("dry run: {all} would be made");
-            return Err(CliError::silent(Exit::Differs));
+            return Err(Error::reported(ErrorKind::Differs));
         }
     }
     Ok(())
@@ -252,9 +248,9 @@ fn summary(plan: &Plan, dry_run: bool) -> Outcome {
 
 /// Runs `ketcd export`.
 pub async fn export(args: ExportArgs) -> Outcome {
-    let present = Current::read(&mut Cluster::connect(&args.connect).await?.first, None).await?;
+    let present = Current::read(&mut connect(&args.connect).await?.first, None).await?;
     export::left_out(&present).iter().for_each(|what| remark("note", &format!("left out: {what}")));
-    let text = export::export(present).map_err(|why| CliError::new(Exit::Internal, why))?;
+    let text = export::export(present).map_err(|why| Error::new(ErrorKind::Internal, why))?;
     if text.is_empty() {
         message!("the cluster has no topics, users, ACLs or quotas");
     }

@@ -27,14 +27,13 @@ pub mod meta;
 pub mod perf;
 pub(crate) mod prelude;
 pub mod run;
-mod runtime;
 pub mod security;
 pub mod shell;
+mod signals;
 pub mod terminal;
 pub mod topic;
 pub mod txn;
 pub mod version;
-pub mod wait;
 pub mod why;
 
 use std::ffi::{OsStr, OsString};
@@ -43,10 +42,12 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _};
 
-use self::runtime::block_on;
+use crate::admin::{Error, ErrorKind};
 use crate::config::sources::environment::is_service_variable;
+use crate::records::runtime::block_on;
 use crate::types::text::printable;
 
+pub use crate::admin::wait;
 pub use args::{Cli, Command};
 pub use exit::{CliError, Exit, Outcome};
 
@@ -63,14 +64,14 @@ pub fn main(web_ui: run::WebUi) -> ExitCode {
     };
     // The panic hook has already printed the panic message on stderr.
     let ended = catch_unwind(AssertUnwindSafe(|| block_on(cli.command.run(web_ui))))
-        .unwrap_or_else(|_| Err(CliError::new(Exit::Internal, "this is a bug in ketcd: please report it")));
+        .unwrap_or_else(|_| Err(Error::new(ErrorKind::Internal, "this is a bug in ketcd: please report it")));
     match ended {
         Ok(()) => Exit::Done.into(),
         Err(error) => {
-            if !error.quiet {
-                error.print();
+            if !exit::is_silent(&error) {
+                exit::print_error(&error);
             }
-            error.exit.into()
+            Exit::from(error.kind).into()
         }
     }
 }

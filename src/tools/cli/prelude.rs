@@ -1,19 +1,14 @@
 //! What most commands use.
 
-pub use serde::Serialize;
 pub use serde_json::json;
 
-pub use super::client::{Cluster, ConnectArgs, name_of};
-pub use super::exit::{CliError, Exit, Outcome, check, first_error, successes};
+pub use super::client::{ConnectArgs, connect};
+pub use super::exit::{first_error, print_error, successes};
 pub use super::terminal::input::{confirm, key_value};
 pub(crate) use super::terminal::output::message;
-pub use super::terminal::output::{self, Format, OutputArgs, Progress, Table, count};
+pub use super::terminal::output::{self, Format, OutputArgs, Progress, Table};
 pub use super::terminal::screen::Screen;
-pub use super::wait::retry;
-pub use crate::client::admin::{text, topic_name};
-pub use crate::client::messages::metadata_response::MetadataResponseTopic;
-pub use crate::client::messages::*;
-pub use crate::protocol::error::ErrorCode;
+pub use crate::admin::prelude::*;
 
 /// The options that most network commands have.
 #[derive(Debug, Clone, clap::Args)]
@@ -37,10 +32,10 @@ macro_rules! commands {
         }
 
         impl $name {
-            /// Runs the command.
-            pub async fn run(self $(, $parameter: $type)?) -> Outcome {
+            /// Runs the command. Its future is boxed, so that a poll does not pass the stack frame of all commands together.
+            pub fn run(self $(, $parameter: $type)?) -> futures_util::future::LocalBoxFuture<'static, Outcome> {
                 match self {
-                    $(Self::$command(options) => $run(options $(, $argument)?).await,)+
+                    $(Self::$command(options) => Box::pin($run(options $(, $argument)?)),)+
                 }
             }
         }

@@ -54,7 +54,7 @@ pub async fn man(args: ManArgs) -> Outcome {
     let mut of = &command;
     for name in &args.command {
         of = of.find_subcommand(name).ok_or_else(|| {
-            CliError::usage(format!("{} has no command {name:?}", of.get_name()))
+            Error::invalid(format!("{} has no command {name:?}", of.get_name()))
                 .help("list the commands: ketcd --help")
         })?;
     }
@@ -73,6 +73,6 @@ fn write_pages(command: &clap::Command, directory: &Path) -> Outcome {
     let name = command.get_display_name().unwrap_or_else(|| command.get_name());
     let file = directory.join(format!("{name}.1"));
     small_file::replace_unsynced(&file, page(command)?.as_bytes())
-        .map_err(|error| CliError::failure(error.to_string()).at(file.display()))?;
+        .map_err(|error| Error::failure(error.to_string()).at(file.display()))?;
     command.get_subcommands().try_for_each(|below| write_pages(below, directory))
 }

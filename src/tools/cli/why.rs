@@ -3,9 +3,11 @@
 use super::client::security::ClientSecurityArgs;
 use super::meta::etcd::EtcdArgs;
 use super::prelude::*;
+use crate::admin::why::no_such_partition;
 use crate::broker::reports::why::report;
-use crate::client::admin::configs::{self, Resource};
-use crate::client::reports::{PartitionReport, WHY_ENTRY};
+use crate::client::reports::PartitionReport;
+
+pub use crate::admin::why::from_broker;
 
 /// Options of `ketcd why`.
 #[derive(Debug, clap::Args)]
@@ -37,41 +39,21 @@ pub struct WhyArgs {
 /// Runs the command.
 pub async fn run(args: WhyArgs) -> Outcome {
     let (name, index) = split(&args.partition).ok_or_else(|| {
-        CliError::usage(format!("{:?} is not a partition: name it as TOPIC-NUMBER", args.partition))
+        Error::invalid(format!("{:?} is not a partition: name it as TOPIC-NUMBER", args.partition))
     })?;
     let from_variable =
         || std::env::var("KETCD_BROKERS").ok().filter(|it| !it.is_empty() && !args.etcd.is_named());
     let report = match args.bootstrap.clone().or_else(from_variable) {
         Some(bootstrap) => {
             let security = args.security.clone();
-            let connect = ConnectArgs { bootstrap, timeout: args.etcd.timeout, security };
-            from_broker(&mut Cluster::connect(&connect).await?, name, index).await?
+            let options = ConnectArgs { bootstrap, timeout: args.etcd.timeout, security };
+            from_broker(&mut connect(&options).await?, name, index).await?
         }
         None => from_etcd(&args, name, index).await?,
     };
     args.output.print(&report, |format| match format {
         Format::Plain => replicas_table(&report, format).render(format),
         _ => screen(&report, format),
-    })
-}
-
-/// Asks the bootstrap broker about a partition of the topic `name`.
-pub async fn from_broker(cluster: &mut Cluster, name: &str, index: usize) -> Outcome<PartitionReport> {
-    let partitions = cluster.topic(name).await?.partitions.len();
-    if index >= partitions {
-        return Err(no_such_partition(name, partitions));
-    }
-    let key = format!("{WHY_ENTRY}{index}");
-    let values =
-        configs::describe_one(&mut cluster.first, &Resource::Topic(name.to_owned()), Some(&[&key])).await?;
-    let report =
-        values.into_iter().find(|one| one.key == key).and_then(|one| serde_json::from_str(&one.value?).ok());
-    report.ok_or_else(|| {
-        CliError::failure("this broker does not say why a partition has changed").at(cluster.address()).help(
-            format!(
-                "for Apache Kafka: ketcd topic describe {name}; for an earlier ketcd: --etcd instead of -b"
-            ),
-        )
     })
 }
 
@@ -82,15 +64,11 @@ async fn from_etcd(args: &WhyArgs, name: &str, index: usize) -> Outcome<Partitio
         args.etcd.check_cluster(&stored).await?;
     }
     let topic = image.topic(name).ok_or_else(|| {
-        CliError::failure(format!("topic {name:?} does not exist"))
+        Error::failure(format!("topic {name:?} does not exist"))
             .help("list the topics: ketcd meta get topics/name")
     })?;
     let state = topic.partitions.get(index).ok_or_else(|| no_such_partition(name, topic.partitions.len()))?;
     Ok(report(&image, topic, index, state, &audit))
-}
-
-fn no_such_partition(name: &str, partitions: usize) -> CliError {
-    CliError::failure(format!("topic {name:?} has {}", count(partitions, "partition")))
 }
 
 /// `orders-3`: the topic and the number after the last hyphen.

@@ -11,13 +11,13 @@ use axum::routing::get;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 
+use super::clusters::{Answer, Question};
 use super::visitor::Visitor;
 use super::{Failure, WebState, records};
-use crate::cli::prelude::*;
-use crate::cli::security::{acl, user};
-use crate::cli::topic::list::ListOptions;
-use crate::cli::topic::usage::UsageArgs;
-use crate::cli::{cluster, group, topic, why};
+use crate::admin::prelude::*;
+use crate::admin::topic::list::ListQuery;
+use crate::admin::topic::usage::UsageQuery;
+use crate::admin::{acl, cluster, group, topic, user, why};
 use crate::client::admin::acls::Filter;
 use crate::client::admin::configs::Resource;
 use crate::coordinator::group::OFFSETS_TOPIC;
@@ -58,8 +58,8 @@ struct Rate {
 }
 
 impl Rate {
-    fn usage(&self) -> UsageArgs {
-        UsageArgs { size: true, rate: self.rate.then_some(Duration::from_secs(1)) }
+    fn usage(&self) -> UsageQuery {
+        UsageQuery { size: true, rate: self.rate.then_some(Duration::from_secs(1)) }
     }
 }
 
@@ -113,7 +113,7 @@ async fn one_broker(visitor: Visitor, Query(Broker { id }): Query<Broker>) -> Ap
 }
 
 async fn topics(visitor: Visitor, Query(rate): Query<Rate>) -> ApiResult {
-    let wanted = ListOptions { internal: true, usage: rate.usage(), retention: true };
+    let wanted = ListQuery { internal: true, usage: rate.usage(), retention: true };
     respond(visitor, async move |cluster| topic::list::list(cluster, wanted).await).await
 }
 
@@ -152,7 +152,7 @@ async fn lag(visitor: Visitor, Query(GroupAndTopic { group, topic }): Query<Grou
 pub fn check_groups_exist(visitor: &Visitor, group: &str) -> Result<(), Failure> {
     match visitor.broker.image().topic(OFFSETS_TOPIC) {
         Some(_) => Ok(()),
-        None => Err(CliError::failure(format!("group {group:?} does not exist")).into()),
+        None => Err(Error::failure(format!("group {group:?} does not exist")).into()),
     }
 }
 
@@ -172,16 +172,21 @@ pub async fn respond<T: Serialize>(
     visitor: Visitor,
     question: impl AsyncFnOnce(&mut Cluster) -> Outcome<T> + Send + 'static,
 ) -> ApiResult {
-    let (clusters, has_acls) = (Arc::clone(&visitor.web.clusters), visitor.user.is_some());
-    let as_json = async move |cluster: &mut Cluster| {
-        let json = serde_json::to_vec(&question(cluster).await?)?;
-        // What a user may not see is no failure.
-        if has_acls {
-            cluster.gaps.keep_temporary();
-        }
-        Ok(response(json, &cluster.gaps.causes()))
-    };
-    Ok(clusters.ask(visitor, as_json).await?)
+    let as_json: Question =
+        Box::new(|cluster| Box::pin(async move { Ok(serde_json::to_vec(&question(cluster).await?)?) }));
+    respond_with_json(visitor, as_json).await
+}
+
+async fn respond_with_json(visitor: Visitor, question: Question) -> ApiResult {
+    let clusters = Arc::clone(&visitor.web.clusters);
+    let has_acls = visitor.user.is_some();
+    let Answer { json, mut gaps } = clusters.ask(visitor, question).await?;
+
+    // What a user may not see is no failure.
+    if has_acls {
+        gaps.keep_temporary();
+    }
+    Ok(response(json, &gaps.causes()))
 }
 
 fn response(json: Vec<u8>, causes: &[String]) -> Response {

@@ -1,10 +1,9 @@
 //! The threads and connections that serve the web UI's requests. None are left a minute after the last request.
 
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::response::Response;
+use futures_util::future::LocalBoxFuture;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -12,8 +11,9 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::visitor::Visitor;
+use crate::admin::client::incomplete::Gaps;
+use crate::admin::prelude::*;
 use crate::broker::Broker;
-use crate::cli::prelude::*;
 use crate::client::WEB_UI_CLIENT_ID;
 use crate::handlers::dispatch::in_process;
 
@@ -23,6 +23,16 @@ const CONCURRENT_MAX: usize = 4;
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// How long connections are used.
 const LIFETIME: Duration = Duration::from_secs(60);
+
+/// Asks a cluster, and returns JSON. It is a trait object, so that the code that serves it is compiled once for all routes.
+pub type Question = Box<dyn FnOnce(&mut Cluster) -> LocalBoxFuture<'_, Outcome<Vec<u8>>> + Send>;
+
+/// The result of a [`Question`].
+pub struct Answer {
+    pub json: Vec<u8>,
+    /// What is missing in it.
+    pub gaps: Gaps,
+}
 
 pub struct Clusters {
     /// Idle clients, each with the time at which its connections are closed.
@@ -38,19 +48,14 @@ impl Default for Clusters {
 
 impl Clusters {
     /// Serves a request on another thread: a list of all topics must not hold up elections. The work ends when this future is dropped.
-    pub async fn ask(
-        self: &Arc<Self>,
-        visitor: Visitor,
-        question: impl AsyncFnOnce(&mut Cluster) -> Outcome<Response> + Send + 'static,
-    ) -> Outcome<Response> {
+    pub async fn ask(self: &Arc<Self>, visitor: Visitor, question: Question) -> Outcome<Answer> {
         let permit = Arc::clone(&self.permits).acquire_owned().await;
         let (clusters, runtime) = (Arc::clone(self), Handle::current());
         let abandoned = CancellationToken::new();
         let _abandons = abandoned.clone().drop_guard();
         let work = move || {
             let _permit = permit;
-            // As a trait object, so that the runtime's generic code exists once for all requests.
-            let work: Pin<Box<dyn Future<Output = Outcome<Response>>>> = Box::pin(async {
+            let work = async {
                 let (mut cluster, until) = clusters.take(&visitor.broker).await?;
                 let Visitor { broker, address, .. } = &visitor;
                 let first =
@@ -58,15 +63,16 @@ impl Clusters {
                         .await?;
                 cluster.resume(first, broker.auth.permissions(&visitor.login(), *address));
                 // After an error the connections are closed: a late response may still come on one.
-                let response = question(&mut cluster).await?;
+                let json = question(&mut cluster).await?;
+                let gaps = std::mem::take(&mut cluster.gaps);
                 clusters.put_back(cluster, until);
-                Ok(response)
-            });
+                Ok(Answer { json, gaps })
+            };
             runtime.block_on(abandoned.run_until_cancelled(work))
         };
-        let response = tokio::task::spawn_blocking(work).await.ok().flatten();
-        response.unwrap_or_else(|| {
-            Err(CliError::new(Exit::Internal, "this is a bug in ketcd: see the broker's log"))
+        let answer = tokio::task::spawn_blocking(work).await.ok().flatten();
+        answer.unwrap_or_else(|| {
+            Err(Error::new(ErrorKind::Internal, "this is a bug in ketcd: see the broker's log"))
         })
     }
 

@@ -8,13 +8,14 @@ use axum::http::StatusCode;
 use axum::routing::get;
 use axum::{Json, Router};
 use serde::Deserialize;
+use serde_json::json;
 use tracing::{info, warn};
 
 use super::sessions::{Attempt, Session};
 use super::visitor::{RecordAccess, Visitor, why_no_login};
 use super::{Failure, WebState};
+use crate::admin::prelude::*;
 use crate::broker::auth::users;
-use crate::cli::prelude::*;
 use crate::handlers::sasl_authenticate::has_password;
 use crate::security::sasl::Mechanism;
 use crate::types::random;

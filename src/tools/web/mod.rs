@@ -1,4 +1,4 @@
-//! The web UI on the admin port. Its routes return the JSON that the commands print, with the same code.
+//! The web UI on the admin port. Its routes return the JSON that the commands print, because both ask [`crate::admin`].
 //!
 //! Read first: [`api`], then [`visitor`]. The browser's side is in `files/`, and begins with `main.js`.
 
@@ -20,8 +20,8 @@ use axum::response::{IntoResponse, Response};
 use axum::{Json, Router};
 use parking_lot::Mutex;
 
+use crate::admin::prelude::*;
 use crate::broker::Broker;
-use crate::cli::prelude::*;
 use crate::config::BrokerConfig;
 use crate::schemas::{Decoder, RegistrySettings};
 use clusters::Clusters;
@@ -81,7 +81,7 @@ impl WebState {
             Some(Decoder::new(&settings).map(Arc::new))
         });
         let wrong = |why| {
-            CliError::new(Exit::Temporary, format!("records are not decoded: schema.registry.*: {why}"))
+            Error::new(ErrorKind::Temporary, format!("records are not decoded: schema.registry.*: {why}"))
         };
         decoder.clone().transpose().map_err(wrong)
     }
@@ -118,14 +118,16 @@ impl Failure {
     }
 }
 
-impl From<CliError> for Failure {
-    fn from(error: CliError) -> Self {
-        let (status, help) = match error.exit {
-            Exit::Usage => (StatusCode::BAD_REQUEST, error.remedies),
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        let (status, help) = match error.kind {
+            ErrorKind::InvalidInput => (StatusCode::BAD_REQUEST, error.remedies),
             // The help of these errors names command line options, which the web UI does not have.
-            Exit::Unreachable | Exit::Temporary => (StatusCode::SERVICE_UNAVAILABLE, Vec::new()),
-            Exit::Internal => (StatusCode::INTERNAL_SERVER_ERROR, error.remedies),
-            _ => (StatusCode::UNPROCESSABLE_ENTITY, error.remedies),
+            ErrorKind::Unreachable | ErrorKind::Temporary => (StatusCode::SERVICE_UNAVAILABLE, Vec::new()),
+            ErrorKind::Internal => (StatusCode::INTERNAL_SERVER_ERROR, error.remedies),
+            ErrorKind::Failed | ErrorKind::InvalidConfig | ErrorKind::Differs | ErrorKind::OutputClosed => {
+                (StatusCode::UNPROCESSABLE_ENTITY, error.remedies)
+            }
         };
         Self { status, error: error.cause, help }
     }

@@ -9,9 +9,9 @@ use axum::http::request::Parts;
 use axum::response::{IntoResponse as _, Response};
 
 use super::{Failure, WebState};
+use crate::admin::prelude::*;
 use crate::broker::Broker;
 use crate::broker::auth::users;
-use crate::cli::prelude::*;
 use crate::config::BrokerConfig;
 use crate::security::authorizer::{Operation, ResourceType};
 use crate::security::sasl::Mechanism;
@@ -154,12 +154,12 @@ pub fn why_no_login(keys: &BrokerConfig, from: IpAddr) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::config::load_options;
     use crate::config::{self, LoadOptions, Mode};
 
     fn why_not(set: &[(&str, &str)], from: [u8; 4]) -> Option<&'static str> {
-        let set = set.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
-        let options = LoadOptions { env: [].into(), ..load_options(Mode::Dev, None, set) };
+        let set = set.iter().map(|(key, value)| format!("{key}={value}")).collect();
+        let defaults = LoadOptions::from_process(Mode::Dev, Arc::new(crate::sys::files::read::text));
+        let options = LoadOptions { env: [].into(), file: None, set, ..defaults };
         why_no_login(config::load(&options).unwrap().broker(), from.into())
     }
 

@@ -48,11 +48,11 @@ pub async fn run(args: ExportArgs) -> Outcome {
     }
     let is_part = !args.metadata.is_empty();
     if let Some(missing) = args.metadata.iter().find(|path| !read::is_file(path)) {
-        return Err(CliError::failure("there is no such file").at(missing.display()));
+        return Err(Error::failure("there is no such file").at(missing.display()));
     }
     let found = if is_part { newest_of(&args.metadata) } else { newest_backup(&directories) };
     let Some(metadata) = found? else {
-        return Err(CliError::failure("none of these directories has the cluster's metadata")
+        return Err(Error::failure("none of these directories has the cluster's metadata")
             .help("ketcd keeps it in the first of log.dirs: name that directory too"));
     };
     check_untiered(&metadata)?;
@@ -69,7 +69,7 @@ pub async fn run(args: ExportArgs) -> Outcome {
     let snapshot = export(&metadata, &places, args.kafka);
     let mut done = BTreeSet::new();
     for directory in &directories {
-        let failed = |error: std::io::Error| CliError::cannot_write(directory.path(), &error);
+        let failed = |error: std::io::Error| Error::cannot_write(directory.path(), &error);
         continue_as_owner_of(directory.path()).map_err(failed)?;
         let volume = Volume::open(directory.path()).map_err(failed)?;
         own_files(&volume, directory).map_err(failed)?;
@@ -129,9 +129,9 @@ fn check_untiered(metadata: &Backup) -> Outcome {
     if names.is_empty() {
         return Ok(());
     }
-    Err(CliError::failure(format!(
+    Err(Error::failure(format!(
         "Apache Kafka cannot read the bucket of tiered topics: {}",
-        output::list(names.iter())
+        words::list(names.iter())
     ))
     .help("start the brokers, and disable tiering first: \"The way back\" in docs/tiered-storage.md"))
 }
@@ -148,16 +148,16 @@ fn brokers_of(metadata: &Backup) -> BTreeSet<i32> {
 fn check_brokers(brokers: &BTreeSet<i32>, directories: &[SourceDirectory], is_part: bool) -> Outcome {
     let is_named = |id: &&i32| directories.iter().any(|directory| directory.meta.node_id == **id);
     match brokers.iter().find(|id| !is_named(id)) {
-        Some(missing) if !is_part => Err(CliError::failure(format!(
-            "broker {missing} has replicas, and its directories are not named"
-        ))
-        .help("name the directories of all brokers; if they are on several machines: --metadata")),
+        Some(missing) if !is_part => {
+            Err(Error::failure(format!("broker {missing} has replicas, and its directories are not named"))
+                .help("name the directories of all brokers; if they are on several machines: --metadata"))
+        }
         _ => Ok(()),
     }
 }
 
 fn check(directory: &SourceDirectory) -> Outcome {
-    let refused = |why: &str| CliError::failure(why).at(directory.path().display());
+    let refused = |why: &str| Error::failure(why).at(directory.path().display());
     if has_metadata_of_kafka(directory.path()).map_err(|error| refused(&format!("cannot read: {error}")))? {
         return Err(refused("this directory has Kafka's metadata already"));
     }

@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use self::plan::{Plan, empty, take_new_directory};
 use self::source::SourceCluster;
 use super::prelude::*;
-use super::terminal::output::bytes;
+use crate::admin::words::bytes;
 use crate::embedded_etcd::{self, EmbeddedEtcd, EmbeddedOptions};
 use crate::log::adopt::Target;
 use crate::metadata::backup::Backup;
@@ -103,7 +103,7 @@ async fn write(plan: &Plan, args: &AdoptArgs) -> Outcome<u64> {
     let (mut done, mut copied, mut targets) = (0, 0, Vec::new());
     for broker in plan.brokers() {
         let path = plan.directory_of(broker);
-        let failed = |error: std::io::Error| CliError::cannot_write(&path, &error);
+        let failed = |error: std::io::Error| Error::cannot_write(&path, &error);
         let mut target =
             Target::create(&path, broker, Some(plan.original.cluster_id.clone())).map_err(failed)?;
         for (source, log) in plan.logs().filter(|(source, _)| source.meta.node_id == broker.get()) {
@@ -119,7 +119,7 @@ async fn write(plan: &Plan, args: &AdoptArgs) -> Outcome<u64> {
         store(&plan.metadata, args).await?;
     }
     for (broker, path, target) in targets {
-        target.finish(plan.incarnation(broker)).map_err(|error| CliError::cannot_write(&path, &error))?;
+        target.finish(plan.incarnation(broker)).map_err(|error| Error::cannot_write(&path, &error))?;
     }
     Ok(copied)
 }
@@ -127,7 +127,7 @@ async fn write(plan: &Plan, args: &AdoptArgs) -> Outcome<u64> {
 /// Writes the metadata into a new embedded store.
 async fn store(metadata: &Backup, args: &AdoptArgs) -> Outcome {
     let path = args.data.join(embedded_etcd::FILE_NAME);
-    let failed = |error: anyhow::Error| CliError::failure(format!("{error:#}")).at(path.display());
+    let failed = |error: anyhow::Error| Error::failure(format!("{error:#}")).at(path.display());
     let options = EmbeddedOptions { path: Some(path.clone()), ..EmbeddedOptions::default() };
     let store = EmbeddedEtcd::start(options).await.map_err(|error| failed(error.into()))?;
     let connection = ConnectionOptions::new(vec![store.endpoint()]);

@@ -10,8 +10,8 @@ use uuid::Uuid;
 use super::plan::{Plan, found_logs, replica_logs, take_new_directory};
 use super::source::SourceKind;
 use super::{AdoptArgs, store};
+use crate::admin::words::list;
 use crate::cli::prelude::*;
-use crate::cli::terminal::output::list;
 use crate::metadata::backup::Backup;
 use crate::migration::replicas::{self, ReplicaLog};
 use crate::sys::files::{read, small_file};
@@ -41,7 +41,7 @@ pub fn write(plan: &Plan, data: &Path) -> Outcome {
     let mut brokers = plan.brokers();
     let (Some(broker), None) = (brokers.next(), brokers.next()) else {
         return Err(
-            CliError::usage("--part takes over one broker").help("name the directories of one broker only")
+            Error::invalid("--part takes over one broker").help("name the directories of one broker only")
         );
     };
     let original = &plan.original;
@@ -57,7 +57,7 @@ pub fn write(plan: &Plan, data: &Path) -> Outcome {
     let path = data.join(FILE_NAME);
     // It contains the SCRAM credentials of users.
     small_file::replace_secret(&path, &checksum::add(TITLE, serde_json::to_vec(&part)?))
-        .map_err(|error| CliError::cannot_write(&path, &error))
+        .map_err(|error| Error::cannot_write(&path, &error))
 }
 
 /// What to do after [`write()`].
@@ -76,12 +76,12 @@ pub async fn join(args: &AdoptArgs) -> Outcome {
     if let Some(other) = parts.iter().find(|part| part.cluster_id != newest.cluster_id) {
         let what =
             format!("the files belong to different clusters: {} and {}", newest.cluster_id, other.cluster_id);
-        return Err(CliError::failure(what));
+        return Err(Error::failure(what));
     }
     let brokers: BTreeMap<BrokerId, Uuid> =
         parts.iter().map(|part| (part.broker, part.incarnation)).collect();
     if brokers.len() < parts.len() {
-        return Err(CliError::failure("two of the files describe the same broker"));
+        return Err(Error::failure("two of the files describe the same broker"));
     }
     let mut metadata = newest.metadata.clone();
     let found = parts.iter().flat_map(|part| part.logs.iter().copied());
@@ -114,9 +114,9 @@ pub async fn join(args: &AdoptArgs) -> Outcome {
 }
 
 fn read_part(path: &Path) -> Outcome<AdoptedBroker> {
-    let bytes = read::small(path, u64::MAX).map_err(|error| CliError::cannot_read(path, &error))?;
+    let bytes = read::small(path, u64::MAX).map_err(|error| Error::cannot_read(path, &error))?;
     let json = checksum::strip(TITLE, &bytes).ok_or_else(|| {
-        CliError::failure("this is neither a directory nor a file that `ketcd adopt --part` has written")
+        Error::failure("this is neither a directory nor a file that `ketcd adopt --part` has written")
             .at(path.display())
     })?;
     Ok(serde_json::from_slice(json)?)

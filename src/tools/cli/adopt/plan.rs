@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use uuid::Uuid;
 
 use super::source::{SourceCluster, SourceKind, logs_in};
+use crate::admin::words::bytes;
 use crate::cli::log::lock_to_change;
 use crate::cli::prelude::*;
-use crate::cli::terminal::output::bytes;
 use crate::log::adopt::{SourceDirectory, SourceLog, is_unfinished};
 use crate::metadata::backup::Backup;
 use crate::metadata::image::{ClusterImage, ConfigEntity};
@@ -141,10 +141,10 @@ impl Plan {
     fn check_space(&self) -> Outcome {
         let Some(parent) = existing(&self.data).filter(|_| !self.is_shared) else { return Ok(()) };
         let space = Volume::open(parent).and_then(|volume| volume.space());
-        let space = space.map_err(|error| CliError::failure(error.to_string()).at(parent.display()))?;
+        let space = space.map_err(|error| Error::failure(error.to_string()).at(parent.display()))?;
         let need = self.size_bytes();
         if space.usable_bytes < need {
-            return Err(CliError::failure(format!(
+            return Err(Error::failure(format!(
                 "{} must be copied, and only {} are free",
                 bytes(need),
                 bytes(space.usable_bytes)
@@ -232,7 +232,7 @@ pub fn take_new_directory(old: &[PathBuf], data: &Path) -> Outcome<DirectoryLock
     create_for_owner_of(old.first().map_or(data, PathBuf::as_path), data)?;
     let lock = lock_to_change(data)?;
     check_empty(data)?;
-    empty(data, &[LOCK]).map_err(|error| CliError::cannot_write(data, &error))?;
+    empty(data, &[LOCK]).map_err(|error| Error::cannot_write(data, &error))?;
     Ok(lock)
 }
 
@@ -269,7 +269,7 @@ fn owners(old: &Path, data: &Path) -> Option<Difference> {
 /// Accepts what an interrupted adoption has left.
 fn check_empty(data: &Path) -> Outcome {
     let refused =
-        |why: String| Err(CliError::failure(why).at(data.display()).help("name a new directory: --data NEW"));
+        |why: String| Err(Error::failure(why).at(data.display()).help("name a new directory: --data NEW"));
     if !read::exists(data) {
         return Ok(());
     }
@@ -313,7 +313,7 @@ fn check_missing(original: &SourceCluster, image: &ClusterImage) -> Outcome {
                 .any(|(it, log)| it.meta.node_id == directory.meta.node_id && log.partition == *name)
         };
         if let Some(missing) = directory.missing.iter().find(|name| is_known(name) && !elsewhere(name)) {
-            return Err(CliError::failure(format!(
+            return Err(Error::failure(format!(
                 "the log of {missing} had records, and its directory is missing"
             ))
             .at(directory.path().display())

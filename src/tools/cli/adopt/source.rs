@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 
-use crate::cli::log::verify::walk_records;
 use crate::cli::meta::backup::read_backup;
 use crate::cli::prelude::*;
 use crate::config::registry::BROKER_KEYS;
@@ -18,7 +17,7 @@ use crate::migration::kraft::export::is_exported;
 use crate::migration::kraft::log::MetadataLog;
 use crate::migration::kraft::{KafkaMetadata, import, log as metadata_log};
 use crate::migration::replicas::Difference;
-use crate::protocol::records::segment_reader::SegmentReader;
+use crate::records::segments::verify::batches_up_to;
 use crate::sys::files::read;
 use crate::types::{Clock, ids};
 
@@ -71,7 +70,7 @@ impl SourceCluster {
             });
         }
         let Some(metadata) = newest_backup(&directories)? else {
-            return Err(CliError::failure("none of these directories has the cluster's metadata")
+            return Err(Error::failure("none of these directories has the cluster's metadata")
                 .help("Apache Kafka stores it in __cluster_metadata-0 of metadata.log.dir (by default the first of log.dirs): name that directory too")
                 .help(format!("ketcd stores it in {} of the first of log.dirs", backup::FILE_NAME)));
         };
@@ -95,7 +94,7 @@ impl SourceCluster {
         for (done, (directory, log)) in logs.iter().enumerate() {
             progress.show(|| format!("{done} of {} logs verified", logs.len()));
             for (name, end) in log.segments() {
-                verify(&directory.path().join(log.partition.to_string()).join(name), end)?;
+                batches_up_to(&directory.path().join(log.partition.to_string()).join(name), end)?;
             }
         }
         Ok(())
@@ -107,26 +106,7 @@ pub fn logs_in(directories: &[SourceDirectory]) -> impl Iterator<Item = (&Source
     directories.iter().flat_map(|directory| directory.logs.iter().map(move |log| (directory, log)))
 }
 
-/// Checks the batches of a segment up to the position `end`.
-fn verify(path: &Path, end: u64) -> Outcome {
-    let bad = |what: String| CliError::failure(what).at(path.display());
-    for placed in SegmentReader::open(path).map_err(|error| bad(error.to_string()))? {
-        let placed = match placed {
-            Err(_) if end < u64::MAX => break,
-            placed => placed.map_err(|error| bad(error.to_string()))?,
-        };
-        if placed.position >= end {
-            break;
-        }
-        let checked = placed.header.verify_crc(&placed.bytes).map_err(|error| error.to_string());
-        checked
-            .and_then(|()| walk_records(&placed))
-            .map_err(|error| bad(format!("position {}: {error}", placed.position)))?;
-    }
-    Ok(())
-}
-
-fn refused(error: SourceError) -> CliError {
+fn refused(error: SourceError) -> Error {
     let help = match &error {
         SourceError::InUse { .. } => "adopt works with the files of stopped brokers",
         SourceError::BadLog { .. } => {
@@ -136,7 +116,7 @@ fn refused(error: SourceError) -> CliError {
             "name the directories in log.dirs of the brokers"
         }
     };
-    CliError::failure(error.to_string()).help(help)
+    Error::failure(error.to_string()).help(help)
 }
 
 /// Reads the directories of stopped brokers.
@@ -151,13 +131,13 @@ pub fn read_directories(paths: &[PathBuf]) -> Outcome<Vec<SourceDirectory>> {
 
 fn cluster_id(directories: &[SourceDirectory]) -> Outcome<String> {
     let mut ids = directories.iter().map(|directory| (directory, directory.meta.cluster_id.clone()));
-    let (first, id) = ids.next().ok_or_else(|| CliError::usage("name a directory"))?;
+    let (first, id) = ids.next().ok_or_else(|| Error::invalid("name a directory"))?;
     if let Some((other, _)) = ids.find(|(_, other)| *other != id) {
         let place = format!("{} and {}", first.path().display(), other.path().display());
-        return Err(CliError::failure("the directories belong to different clusters").at(place));
+        return Err(Error::failure("the directories belong to different clusters").at(place));
     }
     id.ok_or_else(|| {
-        CliError::failure("the directory was never used: it has no cluster.id").at(first.path().display())
+        Error::failure("the directory was never used: it has no cluster.id").at(first.path().display())
     })
 }
 
@@ -170,7 +150,7 @@ fn newest_log(directories: &[SourceDirectory]) -> Outcome<Option<MetadataLog>> {
         }
         let path = directory.path().join(KRAFT_DIRECTORY);
         let log = metadata_log::read(&path).map_err(|error| {
-            CliError::failure(format!("the cluster's metadata cannot be read: {error}"))
+            Error::failure(format!("the cluster's metadata cannot be read: {error}"))
                 .help("the metadata log of another broker or controller may be intact")
         })?;
         if newest.as_ref().is_none_or(|newest| log.end > newest.end) {
@@ -212,7 +192,7 @@ fn check_all_named(directories: &[SourceDirectory], of: impl Fn(i32) -> Vec<uuid
         let is_given = |id: &uuid::Uuid| given.iter().any(|directory| directory.meta.directory_id == *id);
         let all = of(broker);
         if let Some(missing) = all.iter().find(|id| !is_given(id)) {
-            return Err(CliError::failure(format!(
+            return Err(Error::failure(format!(
                 "broker {broker} has {} log directories, and the one with directory.id={} is not named",
                 all.len(),
                 ids::encode_uuid(*missing)
@@ -232,7 +212,7 @@ fn check_logs(directories: &[SourceDirectory], metadata: &KafkaMetadata) -> Outc
         for partition in topic.partitions.values() {
             for broker in brokers.iter().filter(|broker| partition.replicas.contains(broker)) {
                 if !logs.contains(&(*broker, *id, partition.partition_id)) {
-                    return Err(CliError::failure(format!(
+                    return Err(Error::failure(format!(
                         "the directories of broker {broker} have no log of {}-{}",
                         topic.name, partition.partition_id
                     ))
@@ -250,7 +230,7 @@ fn defaults() -> Outcome<Config> {
     let read = std::sync::Arc::new(|path: &Path| read::text(path));
     let options = LoadOptions { env: BTreeMap::new(), ..LoadOptions::from_process(Mode::Dev, read) };
     config::load(&options)
-        .map_err(|errors| CliError::failure(format!("the default configuration is refused: {errors}")))
+        .map_err(|errors| Error::failure(format!("the default configuration is refused: {errors}")))
 }
 
 fn check_config(config: &Config, entity: &ConfigEntity, key: &str, value: &str) -> Result<(), String> {

@@ -64,18 +64,18 @@ impl ClientSecurityArgs {
         for (key, value) in &self.settings {
             let accepted = [KNOWN, STORE_KEYS].concat();
             if !accepted.contains(&key.as_str()) {
-                return Err(CliError::usage(format!("-X {key}: this setting has no effect here"))
+                return Err(Error::invalid(format!("-X {key}: this setting has no effect here"))
                     .help(format!("settings are {}", accepted.join(", "))));
             }
             settings.insert(key.clone(), value.clone());
         }
         let keys = Settings(settings).keys()?;
-        ClientSecurity::load(keys).map_err(|error| CliError::usage(format!("ssl.*: {error}")))
+        ClientSecurity::load(keys).map_err(|error| Error::invalid(format!("ssl.*: {error}")))
     }
 }
 
 fn read_file(path: &Path) -> Outcome<BTreeMap<String, String>> {
-    let unreadable = |reason: String| CliError::usage(format!("{}: {reason}", path.display()));
+    let unreadable = |reason: String| Error::invalid(format!("{}: {reason}", path.display()));
     let text = sys::files::read::text(path).map_err(|error| unreadable(error.to_string()))?;
     let mut settings = BTreeMap::new();
     PropertiesIter::new_with_encoding(text.as_bytes(), encoding_rs::UTF_8)
@@ -87,7 +87,7 @@ fn read_file(path: &Path) -> Outcome<BTreeMap<String, String>> {
     // Clients have many other settings. But without `security.protocol`, a password would be sent in plain text.
     for key in settings.keys() {
         if let Some(meant) = misspelt(key, KNOWN.iter().copied().chain([SIMILAR])) {
-            return Err(CliError::usage(format!("{key} is not a client setting"))
+            return Err(Error::invalid(format!("{key} is not a client setting"))
                 .at(path.display())
                 .help(format!("did you mean {meant}?")));
         }
@@ -107,7 +107,7 @@ impl Settings {
         let name = self.get(&["security.protocol"]).unwrap_or("PLAINTEXT");
         let protocol = SecurityProtocol::named(&name.to_ascii_uppercase()).ok_or_else(|| {
             let names = SecurityProtocol::ALL.map(SecurityProtocol::name).join(", ");
-            CliError::usage(format!("security.protocol={name} is not one of {names}"))
+            Error::invalid(format!("security.protocol={name} is not one of {names}"))
         })?;
         Ok(ClientSettings {
             tls: protocol.has_tls().then(|| self.tls()).transpose()?,
@@ -120,7 +120,7 @@ impl Settings {
             (Some(key), Some(chain)) => {
                 let read = |path: &str| {
                     sys::files::read::text(Path::new(path))
-                        .map_err(|error| CliError::usage(format!("{path}: {error}")))
+                        .map_err(|error| Error::invalid(format!("{path}: {error}")))
                 };
                 Some(Pem::Text(format!("{}\n{}", read(key)?, read(chain)?).into()))
             }
@@ -140,10 +140,10 @@ impl Settings {
         let name = self.get(&["sasl.mechanism", "sasl.mechanisms"]).unwrap_or_default();
         let mechanism = Mechanism::named(name).ok_or_else(|| {
             let names = Mechanism::ALL.map(Mechanism::name).join(", ");
-            CliError::usage(format!("sasl.mechanism={name} is not one of {names}"))
+            Error::invalid(format!("sasl.mechanism={name} is not one of {names}"))
         })?;
         let jaas = self.get(&["sasl.jaas.config"]).map(JaasConfig::parse).transpose();
-        let jaas = jaas.map_err(|why| CliError::usage(format!("sasl.jaas.config {why}")))?;
+        let jaas = jaas.map_err(|why| Error::invalid(format!("sasl.jaas.config {why}")))?;
         let option = |key: &str, name: &str| {
             self.get(&[key]).map(str::to_owned).or_else(|| Some(jaas.as_ref()?.get(name)?.to_owned()))
         };
@@ -151,7 +151,7 @@ impl Settings {
             (Some(user), Some(password)) => {
                 Ok(Credentials { mechanism, user, password: Secret::from(password) })
             }
-            _ => Err(CliError::usage("the user or the password is missing")
+            _ => Err(Error::invalid("the user or the password is missing")
                 .help("set sasl.username and sasl.password, or sasl.jaas.config")),
         }
     }

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
+use crate::admin::topic::deleted::{deleted, logs_to_undelete};
 use crate::broker::admin::leaving::{DRAINING, LEAVING};
 use crate::cli::prelude::*;
-use crate::cli::topic::undelete::{deleted, logs_to_undelete};
 use crate::client::admin::configs::Resource;
 
 /// Default of `--wait`.
@@ -56,11 +56,11 @@ struct Drained {
 
 /// Runs the command.
 pub async fn run(args: DrainArgs) -> Outcome {
-    let mut cluster = Cluster::connect(&args.common.connect).await?;
+    let mut cluster = connect(&args.common.connect).await?;
     let (broker, replicas) = (args.broker, args.replicas);
     // A stopped broker can be emptied too: the new replicas copy from the leaders.
     if !replicas && !cluster.brokers().await?.contains(&broker) {
-        return Err(CliError::failure(format!("broker {broker} is not in the cluster"))
+        return Err(Error::failure(format!("broker {broker} is not in the cluster"))
             .at(cluster.address())
             .help("list the brokers: ketcd cluster brokers"));
     }
@@ -97,16 +97,16 @@ pub async fn run(args: DrainArgs) -> Outcome {
     ended
 }
 
-fn not_drained(drained: &Drained, replicas: bool) -> CliError {
+fn not_drained(drained: &Drained, replicas: bool) -> Error {
     let Drained { broker, waiting, .. } = drained;
     if replicas {
         let cause = format!("broker {broker} still has {}", count(*waiting, "replica"));
-        return CliError::new(Exit::Temporary, cause)
+        return Error::new(ErrorKind::Temporary, cause)
             .help("the move continues without this command; to check again, repeat the command")
             .help("if it makes no progress: ketcd cluster health");
     }
     let cause = format!("broker {broker} still leads {}", count(*waiting, "partition"));
-    CliError::new(Exit::Temporary, cause)
+    Error::new(ErrorKind::Temporary, cause)
         .help("their other replicas are not in sync: ketcd cluster health")
         .help("wait longer: --wait TIME; or give up: --undo")
 }

@@ -46,7 +46,7 @@ pub async fn run(args: ElectArgs) -> Outcome {
     if args.unclean {
         confirm(args.yes, "elect leaders that may lack records")?;
     }
-    let mut cluster = Cluster::connect(&args.common.connect).await?;
+    let mut cluster = connect(&args.common.connect).await?;
     let mut partitions = Vec::new();
     for name in &args.topics {
         let topic = cluster.topic(name).await?;

@@ -1,6 +1,6 @@
 //! `ketcd cluster features`: shows and changes the feature levels of the cluster, e.g. after an upgrade.
 
-use crate::cli::client::CLIENT_ID;
+use crate::admin::client::CLIENT_ID;
 use crate::cli::prelude::*;
 
 /// `FeatureUpdate.UpgradeType` on the wire.
@@ -49,7 +49,7 @@ fn parse_level(text: &str) -> Result<(String, i16), String> {
 
 /// Runs the command.
 pub async fn run(args: FeaturesArgs) -> Outcome {
-    let mut cluster = Cluster::connect(&args.common.connect).await?;
+    let mut cluster = connect(&args.common.connect).await?;
     let mut now = features(&mut cluster).await?;
     if !args.levels.is_empty() {
         set(&mut cluster, &now, &args).await?;

@@ -30,7 +30,7 @@ pub struct RebalanceArgs {
 
 /// Runs the command.
 pub async fn run(args: RebalanceArgs) -> Outcome {
-    let mut cluster = Cluster::connect(&args.common.connect).await?;
+    let mut cluster = connect(&args.common.connect).await?;
     let before = preview(&mut cluster).await?;
     if !args.dry_run {
         cluster.alter_configs(&Resource::AllBrokers, [(REBALANCE, Some("true"))]).await?;
@@ -51,7 +51,7 @@ pub async fn run(args: RebalanceArgs) -> Outcome {
         }
         let (moving, copies) = (count(now.moving, "partition"), count(now.copies, "replica"));
         progress.show(|| format!("{moving} moving, {copies} to be copied after that"));
-        Err(CliError::new(Exit::Temporary, format!("{copies} are still to be copied"))
+        Err(Error::new(ErrorKind::Temporary, format!("{copies} are still to be copied"))
             .help("the move continues without this command; to check again, repeat the command"))
     });
     args.common.output.print(&done.await?, |_| Screen::line("replicas and leaders are balanced"))
@@ -59,7 +59,7 @@ pub async fn run(args: RebalanceArgs) -> Outcome {
 
 /// The planned moves, as reported by any broker.
 async fn preview(cluster: &mut Cluster) -> Outcome<RebalancePreview> {
-    let mut last = CliError::failure("no broker is in the cluster");
+    let mut last = Error::failure("no broker is in the cluster");
     // A broker reports only its own configuration, and one may be down.
     for id in cluster.brokers().await? {
         match asked(cluster, id).await {
@@ -74,7 +74,7 @@ async fn asked(cluster: &mut Cluster, id: i32) -> Outcome<RebalancePreview> {
     let value = cluster.broker(id).await?.broker_config_entry(id, PREVIEW_ENTRY).await?;
     let preview = value.and_then(|value| serde_json::from_str(&value).ok());
     preview.ok_or_else(|| {
-        CliError::failure(format!("broker {id} does not report what would move: it runs another version"))
+        Error::failure(format!("broker {id} does not report what would move: it runs another version"))
     })
 }
 

@@ -1,8 +1,8 @@
 //! `ketcd cluster unregister`: removes a broker that will not come back from the metadata.
 
 use super::drain::replicas_on;
+use crate::admin::topic::deleted::{deleted, logs_to_undelete};
 use crate::cli::prelude::*;
-use crate::cli::topic::undelete::{deleted, logs_to_undelete};
 
 /// Options of `ketcd cluster unregister`.
 #[derive(Debug, clap::Args)]
@@ -26,13 +26,13 @@ pub struct UnregisterArgs {
 
 /// Runs the command.
 pub async fn run(args: UnregisterArgs) -> Outcome {
-    let mut cluster = Cluster::connect(&args.connect).await?;
+    let mut cluster = connect(&args.connect).await?;
     // Once it is unregistered, it is unknown and cannot be drained.
     let replicas = replicas_on(cluster.all_topics().await?, args.broker);
     if replicas > 0 {
         let cause = format!("broker {} still has {}", args.broker, count(replicas, "replica"));
         let drain = format!("ketcd cluster drain {} --replicas", args.broker);
-        return Err(CliError::failure(cause)
+        return Err(Error::failure(cause)
             .at(cluster.address())
             .help(format!("give them to other brokers, also if it is permanently gone: {drain}"))
             .help("a partition without another replica cannot move: delete its topic"));

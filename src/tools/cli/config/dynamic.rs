@@ -87,7 +87,7 @@ pub struct UnsetArgs {
 /// Runs `ketcd config describe`.
 pub async fn describe(args: DescribeArgs) -> Outcome {
     let resource = args.resource.resource();
-    let mut shown = Cluster::connect(&args.common.connect).await?.describe_configs(&resource).await?;
+    let mut shown = connect(&args.common.connect).await?.describe_configs(&resource).await?;
     shown.retain(|config| args.all || config.source.is_dynamic());
     let none = format!("nothing was set at run time for {resource}");
     let table = Table::new(&["KEY", "VALUE", "SET FOR"]).wide(&["CHANGE"]).if_empty(&none);
@@ -101,7 +101,7 @@ pub async fn describe(args: DescribeArgs) -> Outcome {
 pub async fn set(args: SetArgs) -> Outcome {
     let resource = args.resource.resource();
     let changes = args.configs.iter().map(|(key, value)| (key.as_str(), Some(value.as_str())));
-    Cluster::connect(&args.connect).await?.alter_configs(&resource, changes).await?;
+    connect(&args.connect).await?.alter_configs(&resource, changes).await?;
     let keys: Vec<&str> = args.configs.iter().map(|(key, _)| key.as_str()).collect();
     output::line(format!("{resource}: set {}", keys.join(", ")))
 }
@@ -110,6 +110,6 @@ pub async fn set(args: SetArgs) -> Outcome {
 pub async fn unset(args: UnsetArgs) -> Outcome {
     let resource = args.resource.resource();
     let changes = args.keys.iter().map(|key| (key.as_str(), None));
-    Cluster::connect(&args.connect).await?.alter_configs(&resource, changes).await?;
+    connect(&args.connect).await?.alter_configs(&resource, changes).await?;
     output::line(format!("{resource}: unset {}", args.keys.join(", ")))
 }

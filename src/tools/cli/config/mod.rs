@@ -134,9 +134,9 @@ pub struct ConvertArgs {
 }
 
 /// Prints every configuration error on stderr; the returned error prints nothing more.
-pub fn refuse(errors: &ConfigErrors) -> CliError {
+pub fn refuse(errors: &ConfigErrors) -> Error {
     output::messages(&Screen::lines(&errors.to_string()));
-    CliError::silent(Exit::Config)
+    Error::reported(ErrorKind::InvalidConfig)
 }
 
 impl SourceArgs {
@@ -240,7 +240,7 @@ async fn explain(args: ExplainArgs) -> Outcome {
     } else if let Some(key) = TOPIC_KEYS.get(name) {
         (key, key.synonyms.first().map(|synonym| synonym.name), None)
     } else {
-        let error = CliError::failure(format!("{name} is not a key of Kafka or ketcd"));
+        let error = Error::failure(format!("{name} is not a key of Kafka or ketcd"));
         return Err(match BROKER_KEYS.nearest(name).or_else(|| TOPIC_KEYS.nearest(name)) {
             Some(near) => error.help(format!("did you mean {near}?")),
             None => error.help("`ketcd config list --all` shows every key"),
@@ -338,7 +338,7 @@ async fn check(args: CheckArgs) -> Outcome {
         let checked =
             Checked { file, errors: of(Severity::Error), warnings: of(Severity::Warning), without_effect };
         output::json(&checked)?;
-        return if valid { Ok(()) } else { Err(CliError::silent(Exit::Config)) };
+        return if valid { Ok(()) } else { Err(Error::reported(ErrorKind::InvalidConfig)) };
     }
     if !valid {
         return Err(refuse(&ConfigErrors { problems }));
@@ -392,7 +392,7 @@ async fn show(args: ShowArgs) -> Outcome {
 async fn convert(args: ConvertArgs) -> Outcome {
     let path = args.file.display().to_string();
     let text = sys::files::read::text(&args.file).map_err(|error| {
-        CliError::failure(format!("{path} cannot be read: {error}")).help("name a server.properties file")
+        Error::failure(format!("{path} cannot be read: {error}")).help("name a server.properties file")
     })?;
     let (toml, problems) = config::sources::convert::to_toml(&path, &text);
     if problems.iter().any(|problem| problem.severity == Severity::Error) {

@@ -59,13 +59,13 @@ struct Step {
 }
 
 /// Why a step failed; the place is the broker configuration key to change.
-fn fault(cause: impl ToString, key: impl Into<Option<&'static str>>, help: &str) -> CliError {
-    with_key(CliError::failure(cause.to_string()).help(help), key.into())
+fn fault(cause: impl ToString, key: impl Into<Option<&'static str>>, help: &str) -> Error {
+    with_key(Error::failure(cause.to_string()).help(help), key.into())
 }
 
 /// The same for an error from code that other commands share.
-fn with_key(error: CliError, key: Option<&'static str>) -> CliError {
-    CliError { place: key.map(str::to_owned), ..error }
+fn with_key(error: Error, key: Option<&'static str>) -> Error {
+    Error { place: key.map(str::to_owned), ..error }
 }
 
 #[derive(Debug, Default)]
@@ -91,7 +91,7 @@ impl Report {
     /// The first failure, as the command's error.
     fn ended(&self) -> Outcome {
         let Some(failed) = self.0.iter().find(|step| !step.ok) else { return Ok(()) };
-        let mut error = CliError::failure(format!("{}: {}", failed.step, failed.detail));
+        let mut error = Error::failure(format!("{}: {}", failed.step, failed.detail));
         if let Some(key) = &failed.key {
             error = error.help(format!("check this broker setting: {key} (ketcd config explain {key})"));
         }
@@ -111,7 +111,9 @@ pub async fn run(args: DoctorArgs) -> Outcome {
     }
     let mut cluster = None;
     if is_there {
-        let cluster = cluster.insert(Cluster::connect_as(security, &args.common.connect).await?);
+        let bootstrap = addresses(&args.common.connect)?;
+        let cluster =
+            cluster.insert(Cluster::connect(security, bootstrap, args.common.connect.timeout).await?);
         check_cluster(&mut report, &args, cluster).await?;
         if store.url.is_none() && report.ended().is_ok() {
             store.url = store::folder_of(cluster).await;
@@ -177,7 +179,7 @@ async fn enter(
 }
 
 /// Explains a port that accepts connections but does not speak Kafka's protocol.
-fn protocol_fault(error: ClientError) -> CliError {
+fn protocol_fault(error: ClientError) -> Error {
     match error {
         ClientError::LooksLikeTls { .. } | ClientError::Closed { .. } => fault(
             error,
@@ -208,7 +210,7 @@ async fn check_cluster(report: &mut Report, args: &DoctorArgs, cluster: &mut Clu
             ADVERTISED,
             "each listener that clients use needs an address there; one that comes from a file is left out until the file has it",
         )),
-        count => Ok(((), format!("cluster {id}, {}", output::count(count, "broker")))),
+        brokers => Ok(((), format!("cluster {id}, {}", count(brokers, "broker")))),
     };
     if report.note("metadata", found).is_none() {
         return Ok(());
@@ -277,20 +279,20 @@ async fn write_and_read(report: &mut Report, cluster: &mut Cluster, topic: Optio
         let begun = Clock::system().elapsed();
         let produced = produce(cluster, &topic).await.map(|written| {
             let took = (Clock::system().elapsed() - begun).as_secs_f64() * 1000.0;
-            let detail = format!("{} with acks=all in {took:.0} ms", output::count(written.len(), "record"));
+            let detail = format!("{} with acks=all in {took:.0} ms", count(written.len(), "record"));
             (written, detail)
         });
         if let Some(written) = report.note("produce", produced.map_err(|error| with_key(error, None))) {
             let read = consume(cluster, &topic, &written).await;
-            let detail = format!("{} read", output::count(written.len(), "record"));
+            let detail = format!("{} read", count(written.len(), "record"));
             report.note("consume", read.map(|()| ((), detail)).map_err(|error| with_key(error, None)));
         }
     }
     if topic.is_none()
         && let Err(error) =
-            topics::delete(&mut cluster.first, std::slice::from_ref(&own), &[]).await.map_err(CliError::from)
+            topics::delete(&mut cluster.first, std::slice::from_ref(&own), &[]).await.map_err(Error::from)
     {
-        error.print();
+        print_error(&error);
     }
 }
 
@@ -311,7 +313,9 @@ async fn produce(cluster: &mut Cluster, topic: &MetadataResponseTopic) -> Outcom
         }
     }
     if written.is_empty() {
-        return Err(CliError::new(Exit::Temporary, "no partition has a leader").help("ketcd cluster health"));
+        return Err(
+            Error::new(ErrorKind::Temporary, "no partition has a leader").help("ketcd cluster health")
+        );
     }
     Ok(written)
 }
@@ -321,7 +325,7 @@ async fn consume(cluster: &Cluster, topic: &MetadataResponseTopic, written: &[(i
         let mut reader = PartitionReader::connect(cluster, topic, *partition, *offset).await?;
         if reader.fetch().await?.records == 0 {
             let what = format!("partition {partition} does not return the record that was written");
-            return Err(CliError::failure(what));
+            return Err(Error::failure(what));
         }
     }
     Ok(())

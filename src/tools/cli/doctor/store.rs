@@ -7,9 +7,9 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 
 use super::{Report, fault};
+use crate::admin::topic::deleted;
 use crate::cli::config::{load_options, refuse};
 use crate::cli::prelude::*;
-use crate::cli::topic::undelete;
 use crate::config::problem::Severity;
 use crate::config::{self, ConfigErrors, Mode, StoreConfig};
 use crate::tier::connect::connect;
@@ -67,7 +67,7 @@ pub async fn folder_of(cluster: &mut Cluster) -> Option<String> {
 pub async fn check(report: &mut Report, config: StoreConfig, cluster: Option<&mut Cluster>) -> Option<()> {
     let url = config.url.clone().unwrap_or_default();
     let connected = connect(&config).map(|_| (Probe(Store::new(config)), url));
-    let probe = report.note("store", connected.map_err(CliError::failure))?;
+    let probe = report.note("store", connected.map_err(Error::failure))?;
     let markers = probe.0.markers().await.map_err(|error| probe.fault(&error));
     let markers = markers.map(|markers| (markers, "the bucket can be listed".to_owned()));
     let markers = report.note("store access", markers)?;
@@ -106,7 +106,7 @@ fn own_marker(cluster: &Cluster, markers: &[Marker]) -> Outcome<String> {
 struct Probe(Store);
 
 impl Probe {
-    fn fault(&self, error: &TierError) -> CliError {
+    fn fault(&self, error: &TierError) -> Error {
         let cause = error.to_string();
         let is_folder = self.0.config().url.as_ref().is_some_and(|url| url.starts_with("file:"));
         let (key, help) = match cause.split(' ').next() {
@@ -135,7 +135,7 @@ impl Probe {
         let mut strays = self.0.folders("topics").await.map_err(|error| self.fault(&error))?;
         let mut known: BTreeSet<String> =
             cluster.all_topics().await?.topics.iter().map(|topic| encode_uuid(topic.topic_id)).collect();
-        known.extend(undelete::deleted(cluster).await?.iter().map(|topic| topic.id.to_string()));
+        known.extend(deleted::deleted(cluster).await?.iter().map(|topic| topic.id.to_string()));
         strays.retain(|name| !known.contains(name.trim_start_matches("topics/")));
         let heading = if strays.is_empty() { "none" } else { "of no topic that this user sees: " };
         Ok(heading.to_owned() + &strays.join(", "))

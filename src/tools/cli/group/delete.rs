@@ -1,9 +1,9 @@
 //! `ketcd group delete`: DeleteGroups, or OffsetDelete of some topics.
 
-use super::committed::Offsets;
-use super::members::describe_existing;
-use super::{group_id, share};
-use crate::cli::client::coordinators::Kind;
+use crate::admin::client::coordinators::Kind;
+use crate::admin::group::committed::Offsets;
+use crate::admin::group::members::describe_existing;
+use crate::admin::group::{group_id, share};
 use crate::cli::prelude::*;
 
 /// Options of `ketcd group delete`.
@@ -49,7 +49,7 @@ pub async fn run(args: DeleteArgs) -> Outcome {
         };
         confirm(args.yes, &what)?;
     }
-    let mut cluster = Cluster::connect(&args.common.connect).await?;
+    let mut cluster = connect(&args.common.connect).await?;
     let mut results = Vec::new();
     for group in &args.groups {
         results.push(if args.topic.is_empty() {

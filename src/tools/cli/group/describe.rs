@@ -1,7 +1,7 @@
 //! `ketcd group describe`: groups of all types in one view.
 
-use super::assignment;
-use super::members::{Group, describe_existing};
+use crate::admin::group::assignment;
+use crate::admin::group::members::{Group, describe_existing};
 use crate::cli::prelude::*;
 
 /// Options of `ketcd group describe`.
@@ -21,7 +21,7 @@ pub struct DescribeArgs {
 
 /// Runs the command.
 pub async fn run(args: DescribeArgs) -> Outcome {
-    let mut cluster = Cluster::connect(&args.common.connect).await?;
+    let mut cluster = connect(&args.common.connect).await?;
     let mut groups = Vec::new();
     for group in &args.groups {
         groups.push(describe_existing(&mut cluster, group).await?);
@@ -63,7 +63,7 @@ fn page(group: &Group, format: Format) -> Screen {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::group::members::{Member, Partitions};
+    use crate::admin::group::members::{Member, Partitions};
 
     fn group() -> Group {
         Group {

@@ -1,8 +1,8 @@
 //! `ketcd group list`: ListGroups of every broker.
 
-use crate::cli::client::coordinators::Kind;
 use crate::cli::prelude::*;
-use crate::security::authorizer::ResourceType;
+
+pub use crate::admin::group::list::{ListedGroup, list};
 
 /// Options of `ketcd group list`.
 #[derive(Debug, clap::Args)]
@@ -25,20 +25,9 @@ pub struct ListArgs {
     common: CommonArgs,
 }
 
-/// One group, as `-o json` prints it.
-#[derive(Debug, Serialize)]
-pub struct ListedGroup {
-    pub(super) group: String,
-    #[serde(rename = "type")]
-    kind: String,
-    state: String,
-    pub(super) protocol_type: String,
-    coordinator: i32,
-}
-
 /// Runs the command.
 pub async fn run(args: ListArgs) -> Outcome {
-    let mut cluster = Cluster::connect(&args.common.connect).await?;
+    let mut cluster = connect(&args.common.connect).await?;
     let mut groups = list(&mut cluster).await?;
     // Old brokers cannot filter.
     let wanted = |filter: &[String], value: &str| {
@@ -50,23 +39,4 @@ pub async fn run(args: ListArgs) -> Outcome {
         json!([it.group, it.kind, it.state, it.protocol_type, it.coordinator])
     })?;
     cluster.gaps.check()
-}
-
-/// All groups, sorted by name.
-pub async fn list(cluster: &mut Cluster) -> Outcome<Vec<ListedGroup>> {
-    let request = ListGroupsRequest::default();
-    let mut groups: Vec<ListedGroup> = Vec::new();
-    for listed in cluster.call_coordinators(Kind::Group, &request, |response| response.error_code).await? {
-        let Ok((coordinator, response)) = cluster.gaps.note(listed) else { continue };
-        groups.extend(response.groups.into_iter().map(|group| ListedGroup {
-            group: group.group_id.to_string(),
-            kind: group.group_type.to_string(),
-            state: group.group_state.to_string(),
-            protocol_type: group.protocol_type.to_string(),
-            coordinator,
-        }));
-    }
-    groups.retain(|listed| cluster.may_describe(ResourceType::Group, &listed.group));
-    groups.sort_by(|a, b| a.group.cmp(&b.group));
-    Ok(groups)
 }

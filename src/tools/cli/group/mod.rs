@@ -1,19 +1,16 @@
 //! `ketcd group`: groups of all types and their offsets, over Kafka's protocol. Read first:
 //! [`members`] and [`committed`], which the commands combine.
 
-pub mod assignment;
-mod blocked;
-pub mod committed;
 pub mod delete;
 pub mod describe;
 pub mod lag;
 pub mod list;
-pub mod members;
 pub mod plan;
 pub mod seek;
-pub mod share;
 
 use crate::cli::prelude::*;
+
+pub use crate::admin::group::{assignment, committed, group_id, members, share};
 
 commands! {
     /// The commands of `ketcd group`.
@@ -29,9 +26,4 @@ commands! {
         /// Delete groups, or their offsets for some topics
         Delete(delete::DeleteArgs) => delete::run,
     }
-}
-
-/// A group's name for a request.
-pub fn group_id(group: &str) -> GroupId {
-    GroupId(text(group))
 }

@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::cli::client::start::{self, Start};
+use crate::admin::client::start::{self, Start};
 use crate::cli::prelude::*;
 use crate::types::Millis;
+
+pub use crate::admin::group::seek::{Move, moves_to};
 
 /// The new offsets: exactly one option is set.
 #[derive(Debug, Clone, clap::Args)]
@@ -42,21 +44,6 @@ fn datetime(text: &str) -> Result<Millis, String> {
     }
 }
 
-/// What a seek does to one partition, as `-o json` prints it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, serde::Deserialize)]
-pub struct Move {
-    pub topic: String,
-    pub partition: i32,
-    /// The committed offset, if there is one.
-    pub before: Option<i64>,
-    /// The offset to commit.
-    pub after: i64,
-    /// The log start offset.
-    pub start: i64,
-    /// The log end offset.
-    pub end: i64,
-}
-
 impl SeekTarget {
     /// The offsets to commit in `partitions` of topic `name` (all, if empty). Offsets outside of the log are moved to its nearer end.
     pub async fn moves(
@@ -84,29 +71,9 @@ impl SeekTarget {
     }
 }
 
-/// As [`SeekTarget::moves`], to a position.
-pub async fn moves_to(
-    cluster: &mut Cluster,
-    to: Start,
-    name: &str,
-    partitions: &[i32],
-    committed: &BTreeMap<i32, i64>,
-) -> Outcome<Vec<Move>> {
-    let topic = cluster.topic(name).await?;
-    let moves = to.resolve(cluster, &topic, partitions).await?.into_iter().map(|(partition, place)| Move {
-        topic: name.to_owned(),
-        partition,
-        before: committed.get(&partition).copied(),
-        after: place.offset.clamp(place.start, place.end),
-        start: place.start,
-        end: place.end,
-    });
-    Ok(moves.collect())
-}
-
 fn shifted(topic: &str, partition: i32, committed: Option<i64>, by: i64) -> Outcome<i64> {
     committed.map(|offset| offset.saturating_add(by)).ok_or_else(|| {
-        CliError::failure(format!(
+        Error::failure(format!(
             "the group has no committed offset for {topic}-{partition}: there is nothing to shift"
         ))
         .help(

@@ -1,10 +1,11 @@
 //! `ketcd group seek`: commits other offsets for a group without members.
 
-use super::committed::{Offsets, commit};
-use super::members::describe;
 use super::plan::{Move, SeekTarget};
-use super::share;
+use crate::admin::group::committed::Offsets;
+use crate::admin::group::members::describe;
 use crate::cli::prelude::*;
+
+pub use crate::admin::group::seek::apply;
 
 /// Options of `ketcd group seek`.
 #[derive(Debug, clap::Args)]
@@ -46,7 +47,7 @@ pub async fn run(args: SeekArgs) -> Outcome {
     if !args.dry_run {
         confirm(args.yes, &format!("move the committed offsets of group {}", args.group))?;
     }
-    let mut cluster = Cluster::connect(&args.common.connect).await?;
+    let mut cluster = connect(&args.common.connect).await?;
     let group = describe(&mut cluster, &args.group).await?;
     let mut before = Offsets::new();
     if let Some(group) = &group {
@@ -67,18 +68,9 @@ pub async fn run(args: SeekArgs) -> Outcome {
     Ok(())
 }
 
-/// Commits the offsets after `moves`.
-pub async fn apply(cluster: &mut Cluster, group: &str, is_share: bool, moves: &[Move]) -> Outcome {
-    let mut after = Offsets::new();
-    for one in moves {
-        after.entry(one.topic.clone()).or_default().insert(one.partition, one.after);
-    }
-    if is_share { share::alter(cluster, group, &after).await } else { commit(cluster, group, &after).await }
-}
-
 async fn plan(cluster: &mut Cluster, args: &SeekArgs, before: &Offsets) -> Outcome<Vec<Move>> {
     if args.all_topics && before.is_empty() {
-        return Err(CliError::failure(format!("group {:?} has no committed offsets", args.group))
+        return Err(Error::failure(format!("group {:?} has no committed offsets", args.group))
             .help("name the topics: --topic TOPIC"));
     }
     let none = Default::default();

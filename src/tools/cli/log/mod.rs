@@ -4,7 +4,6 @@
 //! Read first: [`crate::protocol::records::segment_reader`], then [`verify`].
 
 pub mod dump;
-pub mod index;
 pub mod repair;
 pub mod verify;
 
@@ -14,6 +13,8 @@ use crate::cli::prelude::*;
 use crate::sys::DirectoryLock;
 use crate::sys::files::owner::continue_as_owner_of;
 use crate::sys::files::read;
+
+pub use crate::records::segments::index;
 
 commands! {
     /// The commands of `ketcd log`.
@@ -29,10 +30,10 @@ commands! {
 
 /// Locks a log directory for a command that changes it. Root continues as the user that owns the directory.
 pub fn lock_to_change(directory: &Path) -> Outcome<DirectoryLock> {
-    let failed = |error: std::io::Error| CliError::cannot_write(directory, &error);
+    let failed = |error: std::io::Error| Error::cannot_write(directory, &error);
     continue_as_owner_of(directory).map_err(failed)?;
     DirectoryLock::take(directory).map_err(failed)?.ok_or_else(|| {
-        CliError::failure("a broker or another command uses this data directory")
+        Error::failure("a broker or another command uses this data directory")
             .at(directory.display())
             .help("stop it first")
     })
@@ -41,7 +42,7 @@ pub fn lock_to_change(directory: &Path) -> Outcome<DirectoryLock> {
 /// The segments in `path`: the file itself, those of a partition's directory, or those of all partitions in a data directory, sorted by
 /// name. Fails with `help` if there is none.
 fn segments(path: &Path, help: &str) -> Outcome<Vec<PathBuf>> {
-    let cannot = |error| CliError::cannot_read(path, &error);
+    let cannot = |error| Error::cannot_read(path, &error);
     if !read::is_directory(path) {
         read::FileReader::open(path).map_err(cannot)?;
         return Ok(vec![path.to_owned()]);
@@ -53,7 +54,7 @@ fn segments(path: &Path, help: &str) -> Outcome<Vec<PathBuf>> {
         found.extend(entries.into_iter().filter(is_segment).map(|(file, _)| file));
     }
     if found.is_empty() {
-        return Err(CliError::failure("no .log files there").at(path.display()).help(help));
+        return Err(Error::failure("no .log files there").at(path.display()).help(help));
     }
     Ok(found)
 }
@@ -61,9 +62,4 @@ fn segments(path: &Path, help: &str) -> Outcome<Vec<PathBuf>> {
 /// Whether an entry of a directory is a `.log` file.
 fn is_segment((file, is_directory): &(PathBuf, bool)) -> bool {
     !is_directory && file.extension().is_some_and(|extension| extension == "log")
-}
-
-/// The base offset in a file's name.
-fn base_offset(path: &Path) -> Option<i64> {
-    path.file_stem()?.to_str()?.parse().ok().filter(|offset| *offset >= 0)
 }

@@ -54,7 +54,7 @@ impl From<&Hole> for LostRange {
 /// Runs the command.
 pub async fn run(args: RepairArgs) -> Outcome {
     let cannot =
-        |error: std::io::Error| CliError::failure(format!("cannot repair: {error}")).at(args.path.display());
+        |error: std::io::Error| Error::failure(format!("cannot repair: {error}")).at(args.path.display());
     let hint = "name a partition's directory, such as ketcd-data/orders-0";
     if !read::is_directory(&args.path) {
         return Err(cannot(std::io::ErrorKind::NotADirectory.into()).help(hint));
@@ -66,7 +66,7 @@ pub async fn run(args: RepairArgs) -> Outcome {
         return Err(cannot(std::io::ErrorKind::InvalidInput.into()));
     };
     if !read::directory(path).map_err(cannot)?.iter().any(is_segment) {
-        return Err(CliError::failure("there are no segments").at(path.display()).help(hint));
+        return Err(Error::failure("there are no segments").at(path.display()).help(hint));
     }
     let _lock = if args.execute { Some(lock_to_change(root)?) } else { None };
     let volume = Volume::open(root).map_err(cannot)?;
@@ -75,7 +75,7 @@ pub async fn run(args: RepairArgs) -> Outcome {
     args.output.list(&lost, Table::new(&["SEGMENT", "POSITION", "SIZE", "LOST OFFSETS"]), |it| {
         let is_known = it.first_offset < it.end_offset;
         let offsets = is_known.then(|| format!("{}-{}", it.first_offset, it.end_offset - 1));
-        json!([it.segment, it.position, output::bytes(it.size_bytes), offsets.as_deref().unwrap_or("none")])
+        json!([it.segment, it.position, words::bytes(it.size_bytes), offsets.as_deref().unwrap_or("none")])
     })?;
     let holes = count(found.len(), "damaged range");
     if args.execute {

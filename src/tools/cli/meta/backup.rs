@@ -47,7 +47,7 @@ pub async fn backup(args: BackupArgs) -> Outcome {
     loop {
         match write_one(&args).await {
             Err(error) if is_first || args.every.is_none() => return Err(error),
-            Err(error) => error.print(),
+            Err(error) => print_error(&error),
             Ok(()) => {}
         }
         is_first = false;
@@ -63,11 +63,11 @@ async fn write_one(args: &BackupArgs) -> Outcome {
     let is_directory = read::is_directory(&args.to) || (is_one_of_many && !read::exists(&args.to));
     // Its directory is created with the file.
     let path = if is_directory { args.to.join(name_of(&taken)) } else { args.to.clone() };
-    let failed = |error: std::io::Error| CliError::cannot_write(&path, &error);
+    let failed = |error: std::io::Error| Error::cannot_write(&path, &error);
     small_file::replace_secret(&path, &taken.encode()).map_err(failed)?;
     // A backup that cannot be read is worth nothing.
     if read_backup(&path)? != taken {
-        return Err(CliError::failure("the file differs from what was written").at(path.display()));
+        return Err(Error::failure("the file differs from what was written").at(path.display()));
     }
     message!("{} in {}", describe(&taken), path.display());
     if is_directory {
@@ -118,23 +118,21 @@ pub(super) fn file_at(path: &Path) -> Outcome<PathBuf> {
     } else if read::exists(&copy) {
         return Ok(copy);
     }
-    let backups = backups_in(path, |_| true).map_err(|error| CliError::cannot_read(path, &error))?;
+    let backups = backups_in(path, |_| true).map_err(|error| Error::cannot_read(path, &error))?;
     let Some((newest, cluster)) = backups.first() else { return Ok(copy) };
     match backups.iter().find(|(_, other)| other != cluster) {
         None => Ok(newest.clone()),
-        Some((other, _)) => {
-            Err(CliError::failure("the directory has backups of several clusters: name a file")
-                .at(path.display())
-                .help(format!("the last one: {}", newest.display()))
-                .help(format!("the last one of another cluster: {}", other.display())))
-        }
+        Some((other, _)) => Err(Error::failure("the directory has backups of several clusters: name a file")
+            .at(path.display())
+            .help(format!("the last one: {}", newest.display()))
+            .help(format!("the last one of another cluster: {}", other.display()))),
     }
 }
 
 pub fn read_backup(path: &Path) -> Outcome<Backup> {
     let read = changes::read(path).and_then(|read| read.ok_or_else(|| io::ErrorKind::NotFound.into()));
-    let backup = read.map_err(|error| CliError::cannot_read(path, &error))?;
-    backup.map_err(|error| CliError::failure(error).at(path.display()))
+    let backup = read.map_err(|error| Error::cannot_read(path, &error))?;
+    backup.map_err(|error| Error::failure(error).at(path.display()))
 }
 
 /// Cluster, revision, time and size of a backup.

@@ -82,7 +82,7 @@ impl EtcdArgs {
             return Ok(());
         }
         let prefix = self.keys().prefix().to_owned();
-        let error = CliError::failure(format!("there is no cluster under {prefix}")).at(self.endpoints());
+        let error = Error::failure(format!("there is no cluster under {prefix}")).at(self.endpoints());
         Err(match stored.clusters().await.map_err(report)?.as_slice() {
             [] => {
                 error.help("no cluster has its keys in this etcd: name another one, --etcd http://HOST:2379")
@@ -92,11 +92,11 @@ impl EtcdArgs {
     }
 
     /// Converts an error of etcd.
-    pub fn error(&self, error: &MetadataError) -> CliError {
+    pub fn error(&self, error: &MetadataError) -> Error {
         if !matches!(error, MetadataError::Unreachable { .. }) {
-            return CliError::failure(error.to_string()).at(self.endpoints());
+            return Error::failure(error.to_string()).at(self.endpoints());
         }
-        CliError::new(Exit::Unreachable, error.to_string())
+        Error::new(ErrorKind::Unreachable, error.to_string())
             .at(self.endpoints())
             .help("`ketcd dev --port P` embeds a store at port P + 200: --etcd http://127.0.0.1:PORT")
             .help("or name the etcd of your cluster: --etcd http://HOST:2379 --cluster NAME")

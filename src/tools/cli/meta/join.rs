@@ -49,7 +49,7 @@ pub async fn run(args: JoinArgs) -> Outcome {
     let state = if state == InitialState::New { "new" } else { "existing" };
     let file = format!("{}\ninitial-cluster-state: {state}\n", args.settings.trim_end());
     small_file::replace_unsynced(&args.to, file.as_bytes())
-        .map_err(|error| CliError::cannot_write(&args.to, &error))
+        .map_err(|error| Error::cannot_write(&args.to, &error))
 }
 
 /// Finds out whether the cluster exists, and prepares it and the directory `data` for this member.
@@ -65,14 +65,14 @@ async fn join(args: &JoinArgs, data: &str, peer_url: &str, has_started: bool) ->
         if !std::mem::replace(&mut is_waiting, true) {
             message!("waiting for the hosts of the other members: {why}");
         }
-        Err(CliError::new(Exit::Unreachable, format!("it is unknown whether the cluster exists: {why}"))
+        Err(Error::new(ErrorKind::Unreachable, format!("it is unknown whether the cluster exists: {why}"))
             .help("check the names in initial-cluster and the network, then run the command again")
             .help("a new cluster needs the hosts of most members to be up; etcd need not run there"))
     };
     let state = retry(Some(ADMITTED_WITHIN), admit).await?;
     if has_started && state == InitialState::Existing {
         let unused = member_data::set_aside(Path::new(data), Clock::system().now_ms())
-            .map_err(|error| CliError::cannot_write(Path::new(data), &error))?;
+            .map_err(|error| Error::cannot_write(Path::new(data), &error))?;
         message!(
             "{peer_url} has started before without reaching the cluster: {} can be deleted",
             unused.display()
@@ -111,7 +111,7 @@ fn setting<'s>(settings: &'s str, key: &str) -> Outcome<&'s str> {
     let line = settings.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(':'));
     let value =
         line.and_then(|line| line.split_whitespace().next()).map(|word| word.trim_matches(['"', '\'']));
-    value.ok_or_else(|| CliError::usage(format!("--settings has no line `{key}: VALUE`")))
+    value.ok_or_else(|| Error::invalid(format!("--settings has no line `{key}: VALUE`")))
 }
 
 #[cfg(test)]

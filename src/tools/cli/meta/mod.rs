@@ -107,7 +107,7 @@ async fn get(args: GetArgs) -> Outcome {
         json!([key, it.mod_revision, value(it), it.create_revision, it.kind])
     })?;
     if matches!(args.output.format, Format::Table | Format::Wide) {
-        message!("{} under {prefix} at revision {revision}", output::count(entries.len(), "key"));
+        message!("{} under {prefix} at revision {revision}", count(entries.len(), "key"));
     }
     Ok(())
 }
@@ -149,18 +149,18 @@ async fn copy(args: CopyArgs) -> Outcome {
     }
     // The last store can be copied again, if the first copy did not help.
     let Some(file) = [&unfinished, &own, &copied].into_iter().find(|file| read::exists(file)) else {
-        return Err(CliError::failure("there is no embedded metadata store")
+        return Err(Error::failure("there is no embedded metadata store")
             .at(own.display())
             .help("name the directory of `ketcd dev`, or the first of the broker's log.dirs: --data DIR"));
     };
     let place = file.display().to_string();
     let options = EmbeddedOptions { path: Some(file.clone()), ..EmbeddedOptions::default() };
     let store = EmbeddedEtcd::start(options).await.map_err(|error| {
-        let built = CliError::failure(format!("{:#}", anyhow::Error::new(error))).at(&place);
+        let built = Error::failure(format!("{:#}", anyhow::Error::new(error))).at(&place);
         built.help("stop the broker first: what it changed meanwhile would be lost")
     })?;
     let rename = |from: &Path, to: &Path| {
-        let failed = |error| CliError::failure(format!("cannot rename the store: {error}")).at(&place);
+        let failed = |error| Error::failure(format!("cannot rename the store: {error}")).at(&place);
         if from == to { Ok(()) } else { small_file::rename(from, to).map_err(failed) }
     };
     rename(file, &unfinished)?;
@@ -177,10 +177,7 @@ async fn copy(args: CopyArgs) -> Outcome {
     let to = format!("{} at {}", args.etcd.keys().prefix(), args.etcd.endpoints());
     match keys {
         Some(keys) => {
-            message!(
-                "cluster {cluster_id}: {} copied to {to}, revision {revision}",
-                output::count(keys, "key")
-            );
+            message!("cluster {cluster_id}: {} copied to {to}, revision {revision}", count(keys, "key"));
         }
         None => message!("cluster {cluster_id} is under {to} already: nothing was changed"),
     }
@@ -198,7 +195,7 @@ async fn copy_from(store: &EmbeddedEtcd, args: &CopyArgs) -> Outcome<Copied> {
                 [name] => Keys::of_cluster(name),
                 names => {
                     let found = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
-                    return Err(CliError::failure(format!(
+                    return Err(Error::failure(format!(
                         "clusters under /ketcd/ in the embedded store: {found}"
                     ))
                     .help("choose one: --from-prefix /ketcd/NAME"));

@@ -1,12 +1,12 @@
 //! `ketcd perf consume`: fetches without decoding records.
 
-use futures_util::future::try_join_all;
-
-use super::run::Run;
+use super::report::measure;
 use super::setup::{self, RunArgs, partition_of};
-use crate::cli::client::offsets::{END, START};
-use crate::cli::client::reader::PartitionReader;
+use crate::admin::client::offsets::{END, START};
 use crate::cli::prelude::*;
+use crate::perf::consume::drive;
+use crate::perf::reader::PartitionReader;
+use crate::perf::run::Run;
 
 /// Options of `ketcd perf consume`.
 #[derive(Debug, clap::Args)]
@@ -37,7 +37,7 @@ pub struct ConsumeArgs {
 
 /// Runs the command.
 pub async fn run(args: ConsumeArgs) -> Outcome {
-    let mut cluster = Cluster::connect(&args.run.connect).await?;
+    let mut cluster = connect(&args.run.connect).await?;
     let topic = setup::topic(&mut cluster, &args.run).await?;
     let starts = cluster.offsets(&topic, START).await?;
     let ends = cluster.offsets(&topic, END).await?;
@@ -48,7 +48,7 @@ pub async fn run(args: ConsumeArgs) -> Outcome {
         let start = starts.get(&partition).copied().unwrap_or_default();
         let end = ends.get(&partition).copied().unwrap_or_default();
         if start >= end && !args.follow {
-            return Err(CliError::failure(format!("{}-{partition} has no records to read", args.run.topic))
+            return Err(Error::failure(format!("{}-{partition} has no records to read", args.run.topic))
                 .help(format!("write some: ketcd perf produce --topic {}", args.run.topic)));
         }
         let next = if args.follow { end } else { start };
@@ -64,20 +64,5 @@ pub async fn run(args: ConsumeArgs) -> Outcome {
         "follow": args.follow,
         "partitions": topic.partitions.len(),
     });
-    run.measure("consume", settings, &mut cluster, &args.run, try_join_all(readers)).await
-}
-
-/// Reads until the future is dropped. Begins again at the first offset of `restart` when the second is reached.
-async fn drive(run: &Run, mut reader: PartitionReader, restart: Option<(i64, i64)>) -> Outcome {
-    loop {
-        let since = run.now();
-        let fetched = reader.fetch().await?;
-        run.latency(&run.latencies, since);
-        run.count(fetched.records, fetched.bytes);
-        if let Some((start, end)) = restart
-            && reader.next >= end
-        {
-            reader.next = start;
-        }
-    }
+    measure(&run, "consume", settings, &mut cluster, &args.run, readers).await
 }

@@ -1,21 +1,19 @@
 //! `ketcd perf e2e`: sends records at a steady rate and measures the time until each is acknowledged and until a consumer receives it.
 
-use futures_util::future::try_join;
-
-use super::baseline;
-use super::batch::Batch;
-use super::pace::Schedule;
 use super::produce::{PerfProducer, positive};
-use super::run::Run;
+use super::report::measure;
 use super::setup::{self, RunArgs};
-use crate::cli::client::offsets::END;
-use crate::cli::client::reader::PartitionReader;
+use crate::admin::client::offsets::END;
+use crate::admin::client::records::Acks;
 use crate::cli::prelude::*;
-use crate::cli::terminal::input::Acks;
+use crate::cli::terminal::input::acks;
+use crate::perf::baseline;
+use crate::perf::batch::Batch;
+use crate::perf::e2e::{IN_FLIGHT_MAX, receive};
+use crate::perf::pace::Schedule;
+use crate::perf::reader::PartitionReader;
+use crate::perf::run::Run;
 use crate::protocol::records::compression::Codec;
-
-/// Maximum number of records in flight. Beyond it the run fails, because the broker cannot keep up with the rate.
-const IN_FLIGHT_MAX: u32 = 1_000_000;
 
 /// Options of `ketcd perf e2e`.
 #[derive(Debug, clap::Args)]
@@ -34,7 +32,7 @@ pub struct E2eArgs {
     #[arg(long, value_name = "PER_SECOND", default_value = "1000", value_parser = positive)]
     rate: f64,
     /// Acknowledgements to wait for: 1 or all
-    #[arg(long, value_name = "ACKS", default_value = "1", hide_possible_values = true)]
+    #[arg(long, value_name = "ACKS", default_value = "1", hide_possible_values = true, value_parser = acks())]
     acks: Acks,
     /// Before the run, also measure round trips to a TCP echo server at the same rate
     #[arg(long)]
@@ -46,44 +44,25 @@ pub struct E2eArgs {
 /// Runs the command.
 pub async fn run(args: E2eArgs) -> Outcome {
     if args.acks == Acks::None {
-        return Err(CliError::usage("--acks 0 has no acknowledgement to measure").help("give 1 or all"));
+        return Err(Error::invalid("--acks 0 has no acknowledgement to measure").help("give 1 or all"));
     }
-    let mut cluster = Cluster::connect(&args.run.connect).await?;
+    let mut cluster = connect(&args.run.connect).await?;
     let topic = setup::topic(&mut cluster, &args.run).await?;
     let batch = Batch::fill(args.record_size, 1, Codec::None)?;
     let end = cluster.offsets(&topic, END).await?.get(&0).copied().unwrap_or_default();
     let link = PerfProducer::connect(&cluster, &topic, 0, args.acks, &batch).await?;
-    let mut reader = PartitionReader::connect(&cluster, &topic, 0, end).await?;
+    let reader = PartitionReader::connect(&cluster, &topic, 0, end).await?;
     let mut run = Run::new(None);
     if args.baseline {
         run.tcp_echo = baseline::echo(Some(args.rate), batch.bytes.len()).await?;
     }
     let schedule = Schedule::new(run.now(), args.rate, 0, 1);
-    let arriving = async {
-        let mut arrived = 0_u32;
-        loop {
-            // The partition has one writer, so records arrive in the order of their intended times.
-            for _ in 0..reader.fetch().await?.records {
-                run.latency(&run.end_to_end, schedule.moment(arrived));
-                arrived = arrived.saturating_add(1);
-            }
-            if schedule.moment(arrived.saturating_add(IN_FLIGHT_MAX)) < run.now() {
-                return Err(
-                    CliError::failure("the broker cannot keep up with the rate").help("give a lower --rate")
-                );
-            }
-        }
-    };
-    let connections = async {
-        let both: Outcome<((), ())> =
-            try_join(link.drive(&run, IN_FLIGHT_MAX, Some(schedule)), arriving).await;
-        both.map(|_| ())
-    };
+    let connections = vec![link.drive(&run, IN_FLIGHT_MAX, Some(schedule)), receive(&run, reader, schedule)];
     let settings = json!({
         "record_size": args.record_size,
         "batch_bytes": batch.bytes.len(),
         "rate": args.rate,
         "acks": args.acks as i16,
     });
-    run.measure("e2e", settings, &mut cluster, &args.run, connections).await
+    measure(&run, "e2e", settings, &mut cluster, &args.run, connections).await
 }

@@ -1,21 +1,15 @@
-//! `ketcd perf`: measures a broker over the raw protocol. Batches are encoded once, before the run, and sent repeatedly. One thread with
-//! plain sockets drives all connections, so that the broker is measured and not the client.
-//!
-//! Closed loop by default (as fast as the window allows). With `--rate` open loop: each request has an intended time, and its latency is
-//! measured from that time, even if it was sent later. Read first: [`produce`], then [`pace`] and [`report`].
+//! `ketcd perf`: the options and the reports of the measurements in [`crate::perf`].
 
-pub mod baseline;
-pub mod batch;
 pub mod consume;
 pub mod e2e;
-pub mod pace;
 pub mod produce;
 pub mod report;
-pub mod run;
 pub mod setup;
 pub mod transactions;
 
 use crate::cli::prelude::*;
+
+pub use crate::perf::{baseline, batch, pace, run};
 
 commands! {
     /// The commands of `ketcd perf`.

@@ -1,77 +1,16 @@
 //! The results of a run, as text and as JSON.
 
-use std::time::Duration;
+use futures_util::future::LocalBoxFuture;
 
-use hdrhistogram::Histogram;
-
+use super::setup::RunArgs;
 use crate::cli::prelude::*;
-use crate::telemetry::process::{self, Usage};
+use crate::client::admin::topics;
+use crate::perf::latencies::round;
+use crate::perf::run::{Measured, Plan, Run};
+use crate::telemetry::process::Usage;
 
-/// The longest latency that is recorded, in nanoseconds: one minute. Longer ones count as one minute.
-const LATENCY_NS_MAX: u64 = 60_000_000_000;
-
-/// Latencies in nanoseconds, with three significant digits.
-#[derive(Debug)]
-pub struct Latencies(Option<Histogram<u64>>);
-
-impl Default for Latencies {
-    fn default() -> Self {
-        // The bounds are valid constants. If the library rejected them, nothing would be recorded.
-        Self(Histogram::new_with_bounds(1, LATENCY_NS_MAX, 3).ok())
-    }
-}
-
-impl Latencies {
-    pub fn record(&mut self, latency: Duration) {
-        if let Some(histogram) = &mut self.0 {
-            histogram.saturating_record(u64::try_from(latency.as_nanos()).unwrap_or(LATENCY_NS_MAX).max(1));
-        }
-    }
-
-    /// Percentiles in microseconds; `None` if nothing was recorded.
-    pub fn summary(&self) -> Option<LatencySummary> {
-        let histogram = self.0.as_ref().filter(|histogram| !histogram.is_empty())?;
-        let us = |quantile: f64| round(histogram.value_at_quantile(quantile) as f64 / 1000.0, 1);
-        Some(LatencySummary {
-            count: histogram.len(),
-            mean: round(histogram.mean() / 1000.0, 1),
-            p50: us(0.5),
-            p90: us(0.9),
-            p99: us(0.99),
-            p99_9: us(0.999),
-            max: round(histogram.max() as f64 / 1000.0, 1),
-        })
-    }
-}
-
-/// Percentiles in microseconds.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize)]
-pub struct LatencySummary {
-    /// Number of recorded latencies.
-    pub count: u64,
-    pub mean: f64,
-    /// The median.
-    pub p50: f64,
-    /// 90 of 100 are at most this.
-    pub p90: f64,
-    /// 99 of 100.
-    pub p99: f64,
-    /// 999 of 1000.
-    pub p99_9: f64,
-    /// The largest.
-    pub max: f64,
-}
-
-/// Totals of the measured time.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
-pub struct Totals {
-    /// Requests with a response.
-    pub requests: u64,
-    /// Records in those requests.
-    pub records: u64,
-    /// Bytes of record batches in those requests.
-    pub bytes: u64,
-}
+pub use crate::perf::latencies::{Latencies, LatencySummary};
+pub use crate::perf::run::{Sample, Totals};
 
 /// The output of every `ketcd perf` command. Fields are stable; fields that do not apply are null.
 #[derive(Debug, Serialize)]
@@ -115,29 +54,6 @@ pub struct BrokerProcess {
     rss_anonymous_bytes_before: u64,
     rss_anonymous_bytes_after: u64,
     threads: u64,
-}
-
-/// Usage of the broker (if its process id is known) and of this process at one moment.
-#[derive(Debug, Clone, Copy)]
-pub struct Sample {
-    /// The moment.
-    pub at: Duration,
-    pub broker: Option<(u32, Usage)>,
-    /// This process.
-    pub client: Usage,
-}
-
-impl Sample {
-    pub fn take(pid: Option<u32>, at: Duration) -> Outcome<Self> {
-        let usage = |pid: Option<u32>| {
-            let name = pid.map_or_else(|| "this process".to_owned(), |pid| format!("process {pid}"));
-            let unreadable = CliError::failure(format!("the CPU time and memory of {name} cannot be read"));
-            process::usage(pid)
-                .ok_or_else(|| unreadable.help("--pid needs the process id of a broker on this machine"))
-        };
-        let broker = pid.map(|id| Outcome::Ok((id, usage(pid)?))).transpose()?;
-        Ok(Self { at, broker, client: usage(None)? })
-    }
 }
 
 impl Report {
@@ -221,9 +137,9 @@ impl Report {
                 process.system_seconds,
                 or_none(process.cpu_seconds_per_gb),
                 or_none(process.requests_per_cpu_second),
-                output::bytes(process.rss_bytes_before),
-                output::bytes(process.rss_bytes_after),
-                output::bytes(process.rss_anonymous_bytes_after),
+                words::bytes(process.rss_bytes_before),
+                words::bytes(process.rss_bytes_after),
+                words::bytes(process.rss_anonymous_bytes_after),
                 process.threads
             );
         }
@@ -231,41 +147,50 @@ impl Report {
     }
 }
 
+/// Measures the connections, and prints the report of `command`. `settings` are the options that define the run.
+pub async fn measure(
+    run: &Run,
+    command: &'static str,
+    settings: serde_json::Value,
+    cluster: &mut Cluster,
+    args: &RunArgs,
+    connections: Vec<LocalBoxFuture<'_, Outcome>>,
+) -> Outcome {
+    let plan = Plan {
+        warmup: args.warmup,
+        duration: args.duration,
+        pid: args.pid,
+        progress: |seconds, totals| message!("{seconds} s: {} records", totals.records),
+    };
+    let Measured { totals, before, after } = run.measure(plan, connections).await?;
+
+    let mut report = Report::new(command, cluster.address(), settings, totals, &before, &after);
+    report.latency_us = run.latencies.borrow().summary();
+    report.end_to_end_us = run.end_to_end.borrow().summary();
+    report.tcp_echo_us = run.tcp_echo;
+
+    if args.delete {
+        topics::delete(&mut cluster.first, std::slice::from_ref(&args.topic), &[]).await?;
+    }
+    args.output.print(&report, |_| Screen::lines(&report.page()))
+}
+
 /// The CPU time between two moments, in user mode and in the kernel.
 fn cpu_seconds(first: &Usage, last: &Usage) -> f64 {
     (last.user + last.system).saturating_sub(first.user + first.system).as_secs_f64()
 }
 
-fn round(number: f64, digits: i32) -> f64 {
-    let factor = 10_f64.powi(digits);
-    (number * factor).round() / factor
-}
-
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
+    use crate::telemetry::process;
 
     fn sample(at: u64, cpu: u64) -> Sample {
         let user = Duration::from_secs(cpu);
         let usage = Usage { user, system: Duration::ZERO, ..process::usage(None).unwrap() };
         Sample { at: Duration::from_secs(at), broker: Some((7, usage)), client: usage }
-    }
-
-    #[test]
-    fn percentiles_are_in_microseconds() {
-        let mut latencies = Latencies::default();
-        assert_eq!(latencies.summary(), None);
-        (1..=1000).for_each(|us| latencies.record(Duration::from_micros(us)));
-        let summary = latencies.summary().unwrap();
-        assert_eq!(summary.count, 1000);
-        assert!((summary.p50 - 500.0).abs() < 1.0, "{summary:?}");
-        assert!((summary.p99_9 - 999.0).abs() < 1.5, "{summary:?}");
-    }
-
-    #[test]
-    fn process_that_does_not_exist_is_an_error() {
-        assert!(Sample::take(None, Duration::ZERO).is_ok());
-        assert!(Sample::take(Some(u32::MAX), Duration::ZERO).is_err());
     }
 
     #[test]

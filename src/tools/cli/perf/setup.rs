@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::cli::client::offsets::END;
+use crate::admin::client::offsets::END;
 use crate::cli::prelude::*;
 use crate::client::admin::topics::{self, new_topic};
 
@@ -60,11 +60,11 @@ pub async fn ensure(
     }
     retry(Some(cluster.timeout), async || {
         // A broker may not know a new topic yet.
-        let unknown = |error| CliError { exit: Exit::Temporary, ..error };
+        let unknown = |error| Error { kind: ErrorKind::Temporary, ..error };
         let topic = cluster.topic(&name).await.map_err(unknown)?;
         if topic.partitions.is_empty() || topic.partitions.iter().any(|partition| partition.leader_id.0 < 0) {
             let why = format!("topic {name:?} has partitions without leader");
-            return Err(CliError::new(Exit::Temporary, why).at(cluster.address()));
+            return Err(Error::new(ErrorKind::Temporary, why).at(cluster.address()));
         }
         // Apache Kafka returns leaders that do not lead yet, or do not know the topic yet.
         cluster.offsets(&topic, END).await.map_err(unknown)?;

@@ -50,7 +50,7 @@ impl DevSecurity {
 
     /// Creates missing files, and returns the configuration keys of the broker.
     pub fn prepare(&self) -> Outcome<Vec<Entry>> {
-        let failed = |error: String| CliError::failure(format!("{}: {error}", self.folder.display()));
+        let failed = |error: String| Error::failure(format!("{}: {error}", self.folder.display()));
         if self.protocol.has_tls() && !sys::files::read::exists(&self.file("broker.pem")) {
             self.create_certificates().map_err(failed)?;
         }

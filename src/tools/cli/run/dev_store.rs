@@ -26,7 +26,7 @@ pub fn add_settings(is_wanted: bool, data: Option<&Path>, set: &mut Vec<(String,
     }
     if settings.store().url.is_none() {
         let created = Volume::open(&folder).and_then(|_| std::path::absolute(&folder));
-        let folder = created.map_err(|error| CliError::cannot_write(&folder, &error))?;
+        let folder = created.map_err(|error| Error::cannot_write(&folder, &error))?;
         let url = format!("file://{}", utf8_percent_encode(&folder.to_string_lossy(), ESCAPED));
         // It comes first, so that a URL of the user that is not valid is still reported.
         set.insert(0, ("remote.storage.url".to_owned(), url));

@@ -12,7 +12,7 @@ use std::time::Duration;
 use self::dev_security::DevSecurity;
 use super::config::{load_options, refuse};
 use super::prelude::*;
-use super::runtime::StopSignals;
+use super::signals::StopSignals;
 use crate::broker::Broker;
 use crate::broker::election::controlled_shutdown;
 use crate::config::{self, Config, Entry, EtcdEndpoints, LoadOptions, Mode};
@@ -128,7 +128,7 @@ pub async fn dev(mut args: DevArgs, web_ui: WebUi) -> Outcome {
     let data = config.broker().log_dirs.first().cloned().unwrap_or_default();
     let reused = sys::files::read::exists(&data.join("meta.properties"));
     if !reused && sys::files::read::exists(&data.join("node-1.properties")) {
-        return Err(CliError::new(Exit::Config, "the directory holds the data of several nodes")
+        return Err(Error::new(ErrorKind::InvalidConfig, "the directory holds the data of several nodes")
             .at(data.display())
             .help("as they were started: ketcd dev --nodes N --data DIR")
             .help("or another directory: ketcd dev --data DIR"));
@@ -136,7 +136,8 @@ pub async fn dev(mut args: DevArgs, web_ui: WebUi) -> Outcome {
     // The start screen replaces the log lines of the start, unless the user set a log level.
     let level = log.get();
     let is_default = level == "info";
-    let set = |level: &str| log.set(level).map_err(|error| CliError::new(Exit::Internal, error.to_string()));
+    let set =
+        |level: &str| log.set(level).map_err(|error| Error::new(ErrorKind::Internal, error.to_string()));
     if is_default {
         set("warn")?;
     }
@@ -162,7 +163,7 @@ pub async fn dev(mut args: DevArgs, web_ui: WebUi) -> Outcome {
 pub fn scratch_of(args: &DevArgs) -> Outcome<Option<ScratchDir>> {
     let scratch = args.ephemeral.then(|| ScratchDir::new(&random::uuid().simple().to_string()));
     scratch.transpose().map_err(|error| {
-        CliError::failure(format!("no directory for the ephemeral data: {error}")).help("set TMPDIR")
+        Error::failure(format!("no directory for the ephemeral data: {error}")).help("set TMPDIR")
     })
 }
 
@@ -201,7 +202,7 @@ fn dev_flags(
         let beside = |offset: u16| match port {
             0 => Ok(0),
             port => port.checked_add(offset).ok_or_else(|| {
-                CliError::usage(format!(
+                Error::invalid(format!(
                     "--port {port} leaves no room for the admin port and etcd's (P+{offset})"
                 ))
             }),
@@ -227,7 +228,7 @@ pub fn load(options: &LoadOptions, level: Option<String>) -> Outcome<(Config, Lo
     let level = level.unwrap_or_else(|| keys.log_level.clone());
     let colours = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
     let log = logging::start(keys.log_format, &level, colours)
-        .map_err(|error| CliError::new(Exit::Config, error.to_string()))?;
+        .map_err(|error| Error::new(ErrorKind::InvalidConfig, error.to_string()))?;
     for problem in config.warnings() {
         let place = problem.place.as_ref().map(|origin| origin.place());
         let joined = |lines: &[String]| (!lines.is_empty()).then(|| lines.join("; "));
@@ -245,7 +246,7 @@ async fn run(config: Config, web_ui: WebUi, ready: impl FnOnce(&Node)) -> Outcom
     sys::host::use_ordinary_pages();
     sys::host::raise_limits();
     sys::sigbus::install()
-        .map_err(|error| CliError::new(Exit::Internal, format!("no handler for SIGBUS: {error}")))?;
+        .map_err(|error| Error::new(ErrorKind::Internal, format!("no handler for SIGBUS: {error}")))?;
     let mut stop = StopSignals::new()?;
     let started = Arc::new(OnceLock::new());
     let node = tokio::select! {
@@ -276,15 +277,15 @@ async fn run(config: Config, web_ui: WebUi, ready: impl FnOnce(&Node)) -> Outcom
 }
 
 /// Exit code and help for a start that failed.
-pub fn start_error(error: &anyhow::Error) -> CliError {
+pub fn start_error(error: &anyhow::Error) -> Error {
     let text = format!("{error:#}");
-    let config = |text| CliError::new(Exit::Config, text);
+    let config = |text| Error::new(ErrorKind::InvalidConfig, text);
     if let Some(metadata) = error.downcast_ref::<MetadataError>() {
         return match metadata {
-            MetadataError::Unreachable { .. } => CliError::new(Exit::Unreachable, text).help(
+            MetadataError::Unreachable { .. } => Error::new(ErrorKind::Unreachable, text).help(
                 "start etcd, or set etcd.endpoints to where it runs (embedded: one inside this process)",
             ),
-            passing if passing.retriable() => CliError::new(Exit::Temporary, text),
+            passing if passing.retriable() => Error::new(ErrorKind::Temporary, text),
             _ => config(text),
         };
     }
@@ -298,7 +299,7 @@ pub fn start_error(error: &anyhow::Error) -> CliError {
                 "another port for it: --set etcd.embedded.listen=127.0.0.1:0 (ketcd dev --port P takes P+200)",
             ),
             StartError::NotLoopback { .. } | StartError::File(_) => config(text),
-            StartError::Died => CliError::new(Exit::Internal, text),
+            StartError::Died => Error::new(ErrorKind::Internal, text),
         };
     }
     match error.downcast_ref::<OpenError>() {
@@ -310,7 +311,7 @@ pub fn start_error(error: &anyhow::Error) -> CliError {
             .help("in a pod: mount a volume there without readOnly, and set fsGroup")
             .help("another directory: --set log.dirs=DIR, or ketcd dev --data DIR"),
         Some(_) => config(text).help("another directory: ketcd dev --data DIR"),
-        None => CliError::failure(text),
+        None => Error::failure(text),
     }
 }
 

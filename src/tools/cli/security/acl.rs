@@ -2,12 +2,15 @@
 
 use std::convert::Infallible;
 
+use crate::admin::acl::word;
 use crate::cli::prelude::*;
 use crate::client::admin::acls::{self, Filter};
 use crate::security::Principal;
 use crate::security::authorizer::{
     ANY, AclEntry, CLUSTER, Operation, PatternType, Permission, ResourcePattern, ResourceType,
 };
+
+pub use crate::admin::acl::{AclRow, rows};
 
 commands! {
     /// The commands of `ketcd acl`.
@@ -121,18 +124,6 @@ pub struct DeleteArgs {
     connect: ConnectArgs,
 }
 
-/// One ACL, as `-o json` prints it.
-#[derive(Debug, Serialize)]
-pub struct AclRow {
-    principal: String,
-    permission: String,
-    operation: String,
-    resource: String,
-    name: String,
-    pattern: String,
-    host: String,
-}
-
 fn operation(text: &str) -> Result<Operation, String> {
     // Kafka writes `DescribeConfigs` and `DESCRIBE_CONFIGS`.
     let letters = |name: &str| name.to_ascii_lowercase().replace(['-', '_'], "");
@@ -142,22 +133,16 @@ fn operation(text: &str) -> Result<Operation, String> {
     })
 }
 
-/// The serialized form in lower case with hyphens: `describe-configs`.
-fn word(value: &impl Serialize) -> String {
-    let text = serde_json::to_value(value).ok().and_then(|value| Some(value.as_str()?.to_owned()));
-    text.unwrap_or_default().to_ascii_lowercase().replace('_', "-")
-}
-
 fn principal(user: &str) -> String {
     Principal::user(user).to_string()
 }
 
 async fn add(args: AddArgs) -> Outcome {
     let Some((kind, name)) = args.resource.get() else {
-        return Err(CliError::usage("the resource is missing")
+        return Err(Error::invalid("the resource is missing")
             .help("add --topic, --group, --transactional-id or --cluster"));
     };
-    let mut cluster = Cluster::connect(&args.connect).await?;
+    let mut cluster = connect(&args.connect).await?;
     let pattern = if args.prefixed { PatternType::Prefixed } else { PatternType::Literal };
     let permission = if args.deny { Permission::Deny } else { Permission::Allow };
     let resource = ResourcePattern { kind, pattern, name: name.to_owned() };
@@ -171,7 +156,7 @@ async fn add(args: AddArgs) -> Outcome {
 }
 
 async fn list(args: ListArgs) -> Outcome {
-    let mut cluster = Cluster::connect(&args.common.connect).await?;
+    let mut cluster = connect(&args.common.connect).await?;
     let filter = Filter { resource: args.resource.get(), principal: args.user.as_deref().map(principal) };
     let table = Table::new(&["PRINCIPAL", "PERMISSION", "OPERATION", "RESOURCE", "NAME", "PATTERN"]);
     args.common.output.list(
@@ -181,26 +166,12 @@ async fn list(args: ListArgs) -> Outcome {
     )
 }
 
-/// The ACLs that the filter selects.
-pub async fn rows(cluster: &mut Cluster, filter: &Filter<'_>) -> Outcome<Vec<AclRow>> {
-    let rows = acls::list(&mut cluster.first, filter).await?.into_iter().map(|(resource, entry)| AclRow {
-        principal: entry.principal,
-        permission: word(&entry.permission),
-        operation: word(&entry.operation),
-        resource: word(&resource.kind),
-        name: resource.name,
-        pattern: word(&resource.pattern),
-        host: entry.host,
-    });
-    Ok(rows.collect())
-}
-
 async fn delete(args: DeleteArgs) -> Outcome {
     let resource = args.resource.get();
     let of = resource.map_or_else(String::new, |(kind, name)| format!(" on {} {name}", word(&kind)));
     confirm(args.yes, &format!("delete the ACLs for {}{of}", args.user))?;
-    let mut cluster = Cluster::connect(&args.connect).await?;
+    let mut cluster = connect(&args.connect).await?;
     let filter = Filter { resource, principal: Some(principal(&args.user)) };
     let deleted = acls::delete_all(&mut cluster.first, &filter).await?;
-    output::line(format!("deleted {}", output::count(deleted, "ACL")))
+    output::line(format!("deleted {}", count(deleted, "ACL")))
 }

@@ -118,7 +118,7 @@ async fn quotas(cluster: &mut Cluster, entity: &EntityArgs) -> Outcome<Vec<Clien
 }
 
 async fn list(args: ListArgs) -> Outcome {
-    let rows = quotas(&mut Cluster::connect(&args.common.connect).await?, &args.entity).await?;
+    let rows = quotas(&mut connect(&args.common.connect).await?, &args.entity).await?;
     let format = args.common.output.format;
     if format == Format::Json {
         return output::json(&rows);
@@ -132,7 +132,7 @@ async fn list(args: ListArgs) -> Outcome {
             clippy::cast_sign_loss,
             reason = "a positive number of bytes"
         )]
-        let value = if is_rate_of_bytes { output::bytes(*value as u64) + "/s" } else { value.to_string() };
+        let value = if is_rate_of_bytes { words::bytes(*value as u64) + "/s" } else { value.to_string() };
         json!([row.user, row.client_id, row.ip, name, value])
     });
     table.print(format)
@@ -143,7 +143,7 @@ async fn set(args: SetArgs) -> Outcome {
     for (name, value) in &args.quotas {
         operations.push((name.as_str(), Some(number(name, value)?)));
     }
-    alter(&mut Cluster::connect(&args.connect).await?, &args.entity, operations).await
+    alter(&mut connect(&args.connect).await?, &args.entity, operations).await
 }
 
 /// Reads a number, or for a rate of bytes also a size such as `10MiB`.
@@ -153,18 +153,18 @@ fn number(name: &str, value: &str) -> Outcome<f64> {
         let size = value.parse::<bytesize::ByteSize>().ok().filter(|_| name.ends_with("_byte_rate"))?;
         Some(size.as_u64() as f64)
     };
-    plain.or_else(size).ok_or_else(|| CliError::usage(format!("{name}={value}: {value:?} is not a number")))
+    plain.or_else(size).ok_or_else(|| Error::invalid(format!("{name}={value}: {value:?} is not a number")))
 }
 
 async fn unset(args: UnsetArgs) -> Outcome {
-    let mut cluster = Cluster::connect(&args.connect).await?;
+    let mut cluster = connect(&args.connect).await?;
     let mut names = args.quotas;
     if names.is_empty() {
         let rows = quotas(&mut cluster, &args.entity).await?;
         names = rows.into_iter().flat_map(|row| row.quotas.into_keys()).collect();
     }
     if names.is_empty() {
-        return Err(CliError::failure("there is no such quota").help("list the quotas: ketcd quota list"));
+        return Err(Error::failure("there is no such quota").help("list the quotas: ketcd quota list"));
     }
     let operations = names.iter().map(|name| (name.as_str(), None));
     alter(&mut cluster, &args.entity, operations.collect()).await
@@ -186,7 +186,7 @@ mod tests {
         assert_eq!(number("producer_byte_rate", "8GiB"), Ok(8_589_934_592.0));
         assert_eq!(number("request_percentage", "12.5"), Ok(12.5));
         for (name, value) in [("request_percentage", "1MiB"), ("producer_byte_rate", "fast"), ("x", "inf")] {
-            assert_eq!(number(name, value).unwrap_err().exit.code(), 2, "{value}");
+            assert_eq!(crate::cli::Exit::from(number(name, value).unwrap_err().kind).code(), 2, "{value}");
         }
     }
 

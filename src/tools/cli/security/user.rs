@@ -6,9 +6,10 @@ use crate::cli::prelude::*;
 use crate::cli::terminal::input;
 use crate::client::admin::users;
 use crate::security::password_in_first_line;
-use crate::security::sasl::Mechanism;
 use crate::sys;
 use crate::types::random;
+
+pub use crate::admin::user::{User, all};
 
 commands! {
     /// The commands of `ketcd user`.
@@ -76,9 +77,9 @@ pub struct DeleteArgs {
 async fn add(args: AddArgs) -> Outcome {
     let given = args.password_file.as_deref().map(read_password).transpose()?;
     let password = given.clone().unwrap_or_else(|| random::uuid().simple().to_string());
-    let mut cluster = Cluster::connect(&args.connect).await?;
+    let mut cluster = connect(&args.connect).await?;
     if !args.replace && users::list(&mut cluster.first).await?.contains_key(&args.user) {
-        return Err(CliError::failure(format!("the user {:?} exists", args.user))
+        return Err(Error::failure(format!("the user {:?} exists", args.user))
             .help("change its password with --replace"));
     }
     users::set_password(&mut cluster.first, &args.user, &password).await?;
@@ -88,40 +89,24 @@ async fn add(args: AddArgs) -> Outcome {
 
 fn read_password(path: &Path) -> Outcome<String> {
     let text = if path.as_os_str() == "-" { input::stdin_text() } else { sys::files::read::text(path) };
-    let text = text.map_err(|error| CliError::usage(format!("{}: {error}", path.display())))?;
+    let text = text.map_err(|error| Error::invalid(format!("{}: {error}", path.display())))?;
     let password = password_in_first_line(&text);
-    if password.is_empty() { Err(CliError::usage("the password is empty")) } else { Ok(password.to_owned()) }
-}
-
-/// One user, as `-o json` prints it.
-#[derive(Debug, Serialize)]
-pub struct User {
-    user: String,
-    mechanisms: Vec<&'static str>,
+    if password.is_empty() { Err(Error::invalid("the password is empty")) } else { Ok(password.to_owned()) }
 }
 
 async fn list(args: ListArgs) -> Outcome {
-    let users = all(&mut Cluster::connect(&args.common.connect).await?).await?;
+    let users = all(&mut connect(&args.common.connect).await?).await?;
     let table = Table::new(&["USER", "MECHANISMS"]).if_empty("no users");
     args.common.output.list(&users, table, |it| json!([it.user, it.mechanisms.join(", ")]))
 }
 
-/// The users that have a password.
-pub async fn all(cluster: &mut Cluster) -> Outcome<Vec<User>> {
-    let users = users::list(&mut cluster.first).await?.into_iter().map(|(user, hashes)| User {
-        user,
-        mechanisms: hashes.into_iter().map(|hash| Mechanism::Scram(hash).name()).collect(),
-    });
-    Ok(users.collect())
-}
-
 async fn delete(args: DeleteArgs) -> Outcome {
     confirm(args.yes, &format!("delete {}", args.users.join(", ")))?;
-    let mut cluster = Cluster::connect(&args.connect).await?;
+    let mut cluster = connect(&args.connect).await?;
     let mut known = users::list(&mut cluster.first).await?;
     if let Some(user) = args.users.iter().find(|user| !known.contains_key(*user)) {
         return Err(
-            CliError::failure(format!("there is no user {user:?}")).help("list the users: ketcd user list")
+            Error::failure(format!("there is no user {user:?}")).help("list the users: ketcd user list")
         );
     }
     known.retain(|user, _| args.users.contains(user));

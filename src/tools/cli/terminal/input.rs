@@ -2,9 +2,13 @@
 
 use std::io::{BufRead as _, IsTerminal as _, Read as _};
 
-use crate::cli::exit::{CliError, Outcome};
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
+
+use crate::admin::{Error, Outcome};
 use crate::protocol::records::compression::Codec;
 use crate::sys;
+
+pub use crate::admin::client::records::Acks;
 
 /// Reads `KEY=VALUE`, for clap.
 pub fn key_value(text: &str) -> Result<(String, String), String> {
@@ -19,19 +23,18 @@ pub fn codec(name: &str) -> Result<Codec, String> {
     Codec::from_name(name).ok_or_else(|| "give none, gzip, snappy, lz4 or zstd".to_owned())
 }
 
-/// The number of acknowledgements (`acks`), with its value in requests.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-#[repr(i16)]
-pub enum Acks {
-    /// All in-sync replicas.
-    #[value(alias = "-1")]
-    All = -1,
-    /// None: the broker sends no response.
-    #[value(name = "0")]
-    None = 0,
-    /// Only the leader.
-    #[value(name = "1")]
-    Leader = 1,
+/// Reads `acks`, for clap.
+pub fn acks() -> impl TypedValueParser<Value = Acks> {
+    let values = [
+        PossibleValue::new("all").alias("-1").help("All in-sync replicas"),
+        PossibleValue::new("0").help("None: the broker sends no response"),
+        PossibleValue::new("1").help("Only the leader"),
+    ];
+    PossibleValuesParser::new(values).map(|value| match value.as_str() {
+        "0" => Acks::None,
+        "1" => Acks::Leader,
+        _ => Acks::All,
+    })
 }
 
 /// All of stdin, as [`sys::files::read::text`] reads a file.
@@ -46,7 +49,7 @@ pub fn can_confirm(yes: bool, what: &str) -> Outcome {
     if yes || std::io::stdin().is_terminal() {
         return Ok(());
     }
-    Err(CliError::usage(format!("would {what}: this needs --yes, or a terminal to ask"))
+    Err(Error::invalid(format!("would {what}: this needs --yes, or a terminal to ask"))
         .help("add --yes to confirm"))
 }
 
@@ -62,6 +65,6 @@ pub fn confirm(yes: bool, what: &str) -> Outcome {
     if matches!(response.trim(), "y" | "Y" | "yes") {
         Ok(())
     } else {
-        Err(CliError::failure("nothing was done"))
+        Err(Error::failure("nothing was done"))
     }
 }

@@ -11,9 +11,12 @@ use serde_json::Value;
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
 use super::screen::Screen;
-use crate::cli::exit::Outcome;
+use crate::admin::Outcome;
 use crate::types::Clock;
 use crate::types::text::{printable, printable_json};
+
+pub use crate::admin::words::{bytes, count, list, seconds};
+pub use crate::records::output::{Stdout, json_line, text_line};
 
 /// Blanks between two columns.
 const GAP: usize = 2;
@@ -67,9 +70,6 @@ impl OutputArgs {
     }
 }
 
-/// A buffered stdout. Flush it before the command ends.
-pub type Stdout = BufWriter<io::StdoutLock<'static>>;
-
 /// Locks stdout and buffers it.
 pub fn stdout() -> Stdout {
     BufWriter::with_capacity(64 << 10, io::stdout().lock())
@@ -99,16 +99,6 @@ fn write(text: &str) -> Outcome {
     let mut out = stdout();
     out.write_all(text.as_bytes())?;
     Ok(out.flush()?)
-}
-
-/// Writes one line of a long output.
-pub fn text_line(text: impl Display, out: &mut impl Write) -> Outcome {
-    Ok(out.write_all(Screen::line(text).as_bytes())?)
-}
-
-/// Writes one JSON document in a line.
-pub fn json_line<T: Serialize>(value: &T, out: &mut impl Write) -> Outcome {
-    Ok(writeln!(out, "{}", printable_json(&serde_json::to_string(value)?))?)
 }
 
 /// Prints lines on stderr. An error is ignored, because it could only be reported there.
@@ -287,26 +277,6 @@ impl Progress {
     }
 }
 
-/// A number of bytes for people: `1.2 MiB`.
-pub fn bytes(count: u64) -> String {
-    bytesize::ByteSize::b(count).display().iec().to_string()
-}
-
-/// A time in its two largest units, as one word: `3m10s`, `2d5h`.
-pub fn seconds(count: u64) -> String {
-    match count {
-        0..60 => format!("{count}s"),
-        60..3_600 => format!("{}m{}s", count / 60, count % 60),
-        3_600..86_400 => format!("{}h{}m", count / 3_600, count / 60 % 60),
-        _ => format!("{}d{}h", count / 86_400, count / 3_600 % 24),
-    }
-}
-
-/// `1 broker`, `3 topics`: a count with its noun.
-pub fn count(number: usize, noun: &str) -> String {
-    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
-}
-
 /// The state of a broker or of a replica's data in Kafka's terms. `-o plain` keeps the values of `-o json`, because scripts read them.
 pub fn state_label(state: &str, format: Format) -> &str {
     match state {
@@ -316,11 +286,6 @@ pub fn state_label(state: &str, format: Format) -> &str {
         "refuted" => "maybe lost",
         _ => state,
     }
-}
-
-/// Comma-separated items.
-pub fn list<T: Display>(items: impl IntoIterator<Item = T>) -> String {
-    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(",")
 }
 
 #[cfg(test)]
@@ -358,13 +323,5 @@ mod tests {
         let mut table = Table::new(&["CLIENT", "STATE"]);
         table.row(&json!(["\u{1b}[2Jgone\nx\ty", "ok"]));
         assert_eq!(table.render(Format::Plain), "\\u{1b}[2Jgone\\nx\\ty\tok\n");
-    }
-
-    #[test]
-    fn counts_have_plurals_and_sizes_have_units() {
-        assert_eq!(count(1, "broker"), "1 broker");
-        assert_eq!(count(0, "topic"), "0 topics");
-        assert_eq!(bytes(1_258_291), "1.2 MiB");
-        assert_eq!(list([1, 2]), "1,2");
     }
 }

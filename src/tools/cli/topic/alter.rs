@@ -40,7 +40,7 @@ struct Altered {
 
 /// Runs the command.
 pub async fn run(args: AlterArgs) -> Outcome {
-    let mut cluster = Cluster::connect(&args.common.connect).await?;
+    let mut cluster = connect(&args.common.connect).await?;
     if !args.set.is_empty() || !args.unset.is_empty() {
         let set = args.set.iter().map(|(key, value)| (key.as_str(), Some(value.as_str())));
         let changes = set.chain(args.unset.iter().map(|key| (key.as_str(), None)));

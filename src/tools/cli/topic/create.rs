@@ -53,7 +53,7 @@ struct Created {
 
 /// Runs the command.
 pub async fn run(args: CreateArgs) -> Outcome {
-    let mut cluster = Cluster::connect(&args.common.connect).await?;
+    let mut cluster = connect(&args.common.connect).await?;
     let topics = args
         .topics
         .iter()

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::usage::UsageArgs;
 use super::{strays, undelete};
+use crate::admin::topic::usage::UsageQuery;
 use crate::cli::prelude::*;
 use crate::cli::terminal::input::can_confirm;
 use crate::client::admin::topics::{self, DELETES_BY_ID};
@@ -52,10 +52,10 @@ pub async fn run(args: DeleteArgs) -> Outcome {
         args.topics.iter().cloned().chain(args.ids.iter().map(ToString::to_string)).collect();
     let what = format!("delete {} and all records in it", all.join(", "));
     // A usage error is reported before an unreachable broker.
-    let connected = Cluster::connect(&args.common.connect).await;
+    let connected = connect(&args.common.connect).await;
     let mut cluster = connected.or_else(|error| can_confirm(args.yes, &what).and(Err(error)))?;
     if !args.ids.is_empty() && cluster.first.version_of::<DeleteTopicsRequest>()? < DELETES_BY_ID {
-        return Err(CliError::failure("this broker deletes topics only by name").at(cluster.address()));
+        return Err(Error::failure("this broker deletes topics only by name").at(cluster.address()));
     }
     let (mut names, mut ids) = (args.topics, args.ids);
     if args.now {
@@ -98,10 +98,10 @@ pub async fn run(args: DeleteArgs) -> Outcome {
 /// One line for each topic that these names and ids mean. A client may delete what it may not describe, so what is unknown is left out.
 async fn describe(cluster: &mut Cluster, names: &[String], ids: &[TopicId]) -> Vec<String> {
     let line = |what: String, partitions: usize, bytes: Option<u64>| {
-        let size = bytes.map(|bytes| format!(", {} in all replicas", output::bytes(bytes)));
+        let size = bytes.map(|bytes| format!(", {} in all replicas", words::bytes(bytes)));
         format!("{what}: {}{}", count(partitions, "partition"), size.unwrap_or_default())
     };
-    let sizes = UsageArgs { size: true, rate: None }.measure(cluster, &[]).await.unwrap_or_default();
+    let sizes = UsageQuery { size: true, rate: None }.measure(cluster, &[]).await.unwrap_or_default();
     let in_use = cluster.all_topics().await.map(|all| all.topics.clone()).unwrap_or_default();
     let is_meant = |topic: &&metadata_response::MetadataResponseTopic| {
         names.contains(&name_of(topic)) || TopicId::new(topic.topic_id).is_some_and(|id| ids.contains(&id))

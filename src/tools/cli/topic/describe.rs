@@ -1,18 +1,11 @@
-//! `ketcd topic describe`: combines Metadata, ListOffsets and DescribeConfigs.
+//! `ketcd topic describe`: shows partitions, offsets and configuration.
 
-use std::collections::BTreeMap;
-
-use super::list::is_under_replicated;
 use super::tiers;
-use super::usage::{Usage, UsageArgs, Usages};
-use crate::cli::client::broker_ids;
-use crate::cli::client::offsets::{ByPartition, END, START};
+use super::usage::UsageArgs;
+use crate::admin::topic::list::is_under_replicated;
 use crate::cli::prelude::*;
-use crate::client::admin::configs::Resource;
-use crate::client::reports::TierReport;
-use crate::config::ConfigSource;
-use crate::metadata::tiers::ENABLE;
-use crate::types::ids::encode_uuid;
+
+pub use crate::admin::topic::describe::{Topic, describe};
 
 /// Options of `ketcd topic describe`.
 #[derive(Debug, clap::Args)]
@@ -34,112 +27,15 @@ pub struct DescribeArgs {
     common: CommonArgs,
 }
 
-/// One topic, as `-o json` prints it.
-#[derive(Debug, Serialize)]
-pub struct Topic {
-    name: String,
-    id: Option<String>,
-    internal: bool,
-    replication_factor: usize,
-    partitions: Vec<Partition>,
-    configs: BTreeMap<String, Option<String>>,
-}
-
-#[derive(Debug, Serialize)]
-struct Partition {
-    partition: i32,
-    leader: Option<i32>,
-    leader_epoch: Option<i32>,
-    replicas: Vec<i32>,
-    isr: Vec<i32>,
-    offline_replicas: Vec<i32>,
-    start_offset: Option<i64>,
-    end_offset: Option<i64>,
-    #[serde(flatten)]
-    usage: Usage,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    tiers: Option<TierReport>,
-    /// Why its leader has not told the offsets.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    error: Option<String>,
-}
-
 /// Runs the command.
 pub async fn run(args: DescribeArgs) -> Outcome {
-    let mut cluster = Cluster::connect(&args.common.connect).await?;
-    let topics = describe(&mut cluster, &args.topics, args.all_configs, args.usage).await?;
+    let mut cluster = connect(&args.common.connect).await?;
+    let topics = describe(&mut cluster, &args.topics, args.all_configs, args.usage.query()).await?;
     args.common.output.print(&topics, |format| match format {
         Format::Plain => partitions_table(&topics, args.usage, format).render(format),
         _ => Screen::pages(topics.iter().map(|topic| page(topic, args.usage, format))),
     })?;
     cluster.gaps.check()
-}
-
-/// The topics with these names, which must exist.
-pub async fn describe(
-    cluster: &mut Cluster,
-    names: &[String],
-    all_configs: bool,
-    usage: UsageArgs,
-) -> Outcome<Vec<Topic>> {
-    let (mut named, mut topics) = (Vec::new(), Vec::new());
-    for name in names {
-        named.push(cluster.topic(name).await?);
-    }
-    let usages = usage.measure(cluster, &named).await?;
-    for topic in &named {
-        topics.push(describe_topic(cluster, topic, all_configs, &usages).await?);
-    }
-    Ok(topics)
-}
-
-async fn describe_topic(
-    cluster: &mut Cluster,
-    topic: &MetadataResponseTopic,
-    all_configs: bool,
-    usages: &Usages,
-) -> Outcome<Topic> {
-    let name = &name_of(topic);
-    let starts = cluster.known_offsets(std::slice::from_ref(topic), START).await;
-    let ends = cluster.known_offsets(std::slice::from_ref(topic), END).await;
-    let configs = cluster.describe_configs(&Resource::Topic(name.to_owned())).await;
-    let configs = cluster.gaps.note(configs).unwrap_or_default();
-    let is_tiered = configs.iter().any(|entry| {
-        entry.key == ENABLE
-            && entry.value.as_ref().is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
-    });
-    let mut reports = if is_tiered { tiers::reports(cluster, topic).await } else { BTreeMap::new() };
-    let of = |offsets: &ByPartition<Result<i64, String>>, index| offsets.get(&(name.clone(), index)).cloned();
-    let mut partitions: Vec<Partition> = topic
-        .partitions
-        .iter()
-        .map(|partition| Partition {
-            partition: partition.partition_index,
-            leader: Some(partition.leader_id.0).filter(|id| *id >= 0),
-            leader_epoch: Some(partition.leader_epoch).filter(|epoch| *epoch >= 0),
-            replicas: broker_ids(&partition.replica_nodes),
-            isr: broker_ids(&partition.isr_nodes),
-            offline_replicas: broker_ids(&partition.offline_replicas),
-            start_offset: of(&starts, partition.partition_index).and_then(Result::ok),
-            end_offset: of(&ends, partition.partition_index).and_then(Result::ok),
-            error: [&ends, &starts].iter().find_map(|all| of(all, partition.partition_index)?.err()),
-            tiers: reports.remove(&partition.partition_index),
-            usage: usages.of(name, Some(partition.partition_index)),
-        })
-        .collect();
-    partitions.sort_by_key(|partition| partition.partition);
-    Ok(Topic {
-        name: name.to_owned(),
-        id: (!topic.topic_id.is_nil()).then(|| encode_uuid(topic.topic_id)),
-        internal: topic.is_internal,
-        replication_factor: partitions.iter().map(|p| p.replicas.len()).max().unwrap_or_default(),
-        partitions,
-        configs: configs
-            .into_iter()
-            .filter(|entry| all_configs || entry.source == ConfigSource::Topic)
-            .map(|entry| (entry.key, entry.value))
-            .collect(),
-    })
 }
 
 fn page(topic: &Topic, usage: UsageArgs, format: Format) -> Screen {
@@ -190,7 +86,11 @@ fn partitions_table(topics: &[Topic], usage: UsageArgs, format: Format) -> Table
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
+    use crate::admin::topic::describe::Partition;
+    use crate::admin::topic::usage::Usage;
 
     fn topic() -> Topic {
         Topic {

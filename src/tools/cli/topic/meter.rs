@@ -34,7 +34,7 @@ fn figures(records: u64, bytes: u64, part: Option<(u64, u64)>, time: Duration) -
     let left = part.filter(|(done, _)| *done > 0).and_then(|(done, all)| {
         Duration::try_from_secs_f64(time.as_secs_f64() * all.saturating_sub(done) as f64 / done as f64).ok()
     });
-    let left = left.map(|left| format!(", {} left", output::seconds(left.as_secs()))).unwrap_or_default();
+    let left = left.map(|left| format!(", {} left", words::seconds(left.as_secs()))).unwrap_or_default();
     let records = count(usize::try_from(records).unwrap_or(usize::MAX), "record");
     format!("{records}, {:.1} MB/s{left}", bytes as f64 / 1e6 / time.as_secs_f64())
 }

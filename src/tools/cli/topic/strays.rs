@@ -61,7 +61,7 @@ pub(super) struct StrayOfBroker {
 
 /// Lists the stray logs: one line for each topic, in JSON one entry for each log.
 pub async fn run(args: StraysArgs) -> Outcome {
-    let strays = find(&mut Cluster::connect(&args.common.connect).await?).await?;
+    let strays = find(&mut connect(&args.common.connect).await?).await?;
     let mut topics: BTreeMap<Option<TopicId>, Vec<&StrayOfBroker>> = BTreeMap::new();
     strays.iter().for_each(|stray| topics.entry(stray.log.topic_id).or_default().push(stray));
     args.common.output.print(&strays, |format| {
@@ -70,7 +70,7 @@ pub async fn run(args: StraysArgs) -> Outcome {
             let id = id.map_or_else(|| "unknown".to_owned(), |id| id.to_string());
             let name = strays.iter().find_map(|stray| stray.log.topic.as_ref()).map(|name| name.as_str());
             let partitions: BTreeSet<i32> = strays.iter().map(|stray| stray.log.partition).collect();
-            let size = output::bytes(strays.iter().map(|stray| stray.log.size_bytes).sum());
+            let size = words::bytes(strays.iter().map(|stray| stray.log.size_bytes).sum());
             let brokers: BTreeSet<i32> = strays.iter().map(|stray| stray.broker).collect();
             let directories: Vec<&String> = strays.iter().map(|stray| &stray.log.directory).collect();
             json!([id, name, partitions.len(), size, brokers, directories])
@@ -106,14 +106,14 @@ pub(super) async fn all(cluster: &mut Cluster) -> Outcome<Vec<StrayOfBroker>> {
 
 /// Creates a topic that adopts the logs.
 pub async fn adopt(args: AdoptArgs) -> Outcome {
-    let mut cluster = Cluster::connect(&args.common.connect).await?;
+    let mut cluster = connect(&args.common.connect).await?;
     let name = match args.name {
         Some(name) => name,
         None => {
             let strays = find(&mut cluster).await?;
             let named = strays.into_iter().filter(|stray| stray.log.topic_id == Some(args.id));
             let missing = || {
-                CliError::failure(format!("no broker has the old name of topic {}", args.id))
+                Error::failure(format!("no broker has the old name of topic {}", args.id))
                     .help("list the stray logs: ketcd topic strays")
                     .help("give it a name: --name TOPIC")
             };

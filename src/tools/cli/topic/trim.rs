@@ -1,7 +1,7 @@
 //! `ketcd topic trim`: DeleteRecords.
 
-use super::usage::UsageArgs;
-use crate::cli::client::start::Start;
+use crate::admin::client::start::Start;
+use crate::admin::topic::usage::UsageQuery;
 use crate::cli::prelude::*;
 use crate::cli::terminal::input::can_confirm;
 
@@ -40,15 +40,15 @@ struct Trimmed {
 pub async fn run(args: TrimArgs) -> Outcome {
     let what = format!("delete the first records of {}", args.topic);
     can_confirm(args.yes, &what)?;
-    let mut cluster = Cluster::connect(&args.common.connect).await?;
+    let mut cluster = connect(&args.common.connect).await?;
     let mut topic = cluster.topic(&args.topic).await?;
     let places = args.before.resolve(&mut cluster, &topic, &args.partition).await?;
     topic.partitions.retain(|partition| places.contains_key(&partition.partition_index));
-    let bytes = UsageArgs { size: true, rate: None }.measure(&mut cluster, &[]).await.unwrap_or_default();
+    let bytes = UsageQuery { size: true, rate: None }.measure(&mut cluster, &[]).await.unwrap_or_default();
     for (index, place) in &places {
         let size = bytes.of(&args.topic, Some(*index)).size_bytes;
         let size =
-            size.map(|size| format!(" (the replicas have {} now)", output::bytes(size))).unwrap_or_default();
+            size.map(|size| format!(" (the replicas have {} now)", words::bytes(size))).unwrap_or_default();
         message!("{}-{index}: to delete the records before offset {}{size}", args.topic, place.offset);
     }
     super::tiers::mention_bucket(&mut cluster, &topic).await;

@@ -1,13 +1,14 @@
 //! `ketcd topic undelete` and `ketcd topic list --deleted`: deleted topics whose logs are kept.
 
-use jiff::Timestamp;
-
 use super::create::create;
+use crate::admin::topic::deleted::time;
 use crate::broker::admin::adoption::TOPIC_ID_CONFIG;
 use crate::cli::prelude::*;
 use crate::client::admin::topics::new_topic;
-use crate::client::reports::{DELETED_TOPICS_ENTRY, DeletedTopic, KeptLogs};
+use crate::client::reports::KeptLogs;
 use crate::types::TopicId;
+
+pub use crate::admin::topic::deleted::{deleted, logs_to_undelete};
 
 /// Options of `ketcd topic undelete`.
 #[derive(Debug, clap::Args)]
@@ -39,18 +40,18 @@ pub struct UndeleteArgs {
 
 /// Runs the command.
 pub async fn run(args: UndeleteArgs) -> Outcome {
-    let mut cluster = Cluster::connect(&args.common.connect).await?;
+    let mut cluster = connect(&args.common.connect).await?;
     let mut named = deleted(&mut cluster).await?;
     named.retain(|topic| topic.name.as_str() == args.topic && args.id.is_none_or(|id| id == topic.id));
     let (id, logs) = match named.as_slice() {
         [only] => (only.id, only.logs.clone().unwrap_or_default()),
         [] => {
-            return Err(CliError::failure(format!("no deleted topic {:?} is kept", args.topic))
+            return Err(Error::failure(format!("no deleted topic {:?} is kept", args.topic))
                 .help("list the deleted topics: ketcd topic list --deleted")
                 .help("topics are kept only if delete.undo.ms was set when they were deleted"));
         }
         several => {
-            let error = CliError::failure(format!(
+            let error = Error::failure(format!(
                 "{} deleted topics had the name {:?}: choose one",
                 several.len(),
                 args.topic
@@ -58,12 +59,12 @@ pub async fn run(args: UndeleteArgs) -> Outcome {
             let choices = several
                 .iter()
                 .map(|topic| format!("--id {} was deleted at {}", topic.id, time(topic.deleted_ms)));
-            return Err(choices.fold(error, CliError::help));
+            return Err(choices.fold(error, Error::help));
         }
     };
     let name = args.name.as_ref().unwrap_or(&args.topic);
     if cluster.topic(name).await.is_ok() {
-        return Err(CliError::failure(format!("another topic has the name {name:?} now"))
+        return Err(Error::failure(format!("another topic has the name {name:?} now"))
             .help(format!("give this one another name: --as {name}-before"))
             .help(format!("or delete the other one first, and then name this one: --id {id}")));
     }
@@ -88,7 +89,7 @@ fn check_logs(topic: &str, logs: &KeptLogs) -> Outcome {
         let cause = format!(
             "the brokers that were in sync for {topic} have had another disk or a power failure since"
         );
-        let error = CliError::failure(cause)
+        let error = Error::failure(cause)
             .help("if a volume was only missing, start its broker with it first: a log that returns later is cut to the others")
             .help("--unclean brings back the records that the brokers have now");
         return if logs.may_be_incomplete { Err(error) } else { Ok(()) };
@@ -97,7 +98,7 @@ fn check_logs(topic: &str, logs: &KeptLogs) -> Outcome {
         "the only complete logs of {topic} may be on {}: offline, or with an offline log directory",
         brokers(&logs.missing)
     );
-    Err(CliError::failure(cause)
+    Err(Error::failure(cause)
         .help(format!("start broker {first} with its disks, then repeat the command"))
         .help("if those logs are permanently gone, --unclean brings back the records that are left")
         .help(format!(
@@ -109,20 +110,6 @@ fn brokers(ids: &[crate::types::BrokerId]) -> String {
     ids.iter().map(|id| format!("broker {id}")).collect::<Vec<_>>().join(", ")
 }
 
-/// Describes the logs on a broker that are needed to undelete topics completely; `None` if they need none.
-pub fn logs_to_undelete(deleted: &[DeletedTopic], broker: i32) -> Option<String> {
-    let needs =
-        |topic: &&DeletedTopic| topic.logs.iter().flat_map(|logs| &logs.needed).any(|id| id.get() == broker);
-    let topics: Vec<_> = deleted.iter().filter(needs).collect();
-    let last = topics.iter().max_by_key(|topic| topic.until_ms)?;
-    let more = if topics.len() > 1 { format!(" and {} more", topics.len() - 1) } else { String::new() };
-    Some(format!(
-        "the only complete logs of the deleted topic {}{more}, which can be undeleted until {}",
-        last.name,
-        time(last.until_ms)
-    ))
-}
-
 /// Prints the topics that can be undeleted.
 pub async fn list(cluster: &mut Cluster, output: OutputArgs) -> Outcome {
     let table = Table::new(&["NAME", "PARTITIONS", "DELETED", "KEPT UNTIL", "ID"]);
@@ -131,27 +118,4 @@ pub async fn list(cluster: &mut Cluster, output: OutputArgs) -> Outcome {
         table.if_empty("no deleted topics are kept: see ketcd config explain delete.undo.ms"),
         |it| json!([it.name, it.partitions, time(it.deleted_ms), time(it.until_ms), it.id]),
     )
-}
-
-/// The topics that can be undeleted.
-pub async fn deleted(cluster: &mut Cluster) -> Outcome<Vec<DeletedTopic>> {
-    let mut listed = Err(CliError::new(Exit::Temporary, "the cluster has no brokers"));
-    for broker in cluster.brokers().await? {
-        let response: Outcome<Vec<DeletedTopic>> =
-            cluster.listed_by(broker, DELETED_TOPICS_ENTRY, "deleted topics").await;
-        // During an upgrade, another broker may know where the logs are.
-        let is_complete =
-            response.as_ref().is_ok_and(|topics| topics.iter().all(|topic| topic.logs.is_some()));
-        if response.is_ok() || listed.is_err() {
-            listed = response;
-        }
-        if is_complete {
-            break;
-        }
-    }
-    listed
-}
-
-fn time(ms: i64) -> String {
-    format!("{:.0}", Timestamp::from_millisecond(ms).unwrap_or(Timestamp::MAX))
 }

@@ -2,8 +2,8 @@
 //! (`Admin.fenceProducers`).
 
 use super::describe::describe;
-use crate::cli::client::coordinators::Kind;
-use crate::cli::client::records::producer_id_request;
+use crate::admin::client::coordinators::Kind;
+use crate::admin::client::records::producer_id_request;
 use crate::cli::prelude::*;
 
 /// Options of `ketcd txn abort`.
@@ -29,7 +29,7 @@ pub struct AbortArgs {
 pub async fn run(args: AbortArgs) -> Outcome {
     let ids = args.ids.join(", ");
     confirm(args.yes, &format!("abort the transactions of {ids} and fence their producers"))?;
-    let mut cluster = Cluster::connect(&args.connect).await?;
+    let mut cluster = connect(&args.connect).await?;
     let mut results = Vec::new();
     for id in &args.ids {
         let aborted = abort(&mut cluster, id).await;

@@ -33,7 +33,7 @@ pub struct HangingArgs {
 
 /// Runs the command.
 pub async fn run(args: HangingArgs) -> Outcome {
-    let mut cluster = Cluster::connect(&args.common.connect).await?;
+    let mut cluster = connect(&args.common.connect).await?;
     let mut open = open_transactions(&mut cluster, &args.topic).await?;
     let before = Clock::system().now_ms() - i64::try_from(args.older_than.as_millis()).unwrap_or(i64::MAX);
     open.retain(|one| one.last_timestamp < before);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::cli::client::coordinators::Kind;
+use crate::admin::client::coordinators::Kind;
 use crate::cli::prelude::*;
 
 /// Options of `ketcd txn list`.
@@ -35,7 +35,7 @@ struct ListedTransaction {
 
 /// Runs the command.
 pub async fn run(args: ListArgs) -> Outcome {
-    let mut cluster = Cluster::connect(&args.common.connect).await?;
+    let mut cluster = connect(&args.common.connect).await?;
     let version = cluster.first.version_of::<ListTransactionsRequest>()?;
     let longer_than = args.longer_than.filter(|_| version >= 1);
     let request = ListTransactionsRequest::default()

@@ -4,9 +4,10 @@ pub mod abort;
 pub mod describe;
 pub mod hanging;
 pub mod list;
-pub mod open;
 
 use crate::cli::prelude::*;
+
+pub use crate::admin::txn::open;
 
 commands! {
     /// The commands of `ketcd txn`.

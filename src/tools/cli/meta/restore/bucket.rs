@@ -168,10 +168,10 @@ async fn read_metadata(store: &Store, chosen: Option<&str>) -> Outcome<Backup> {
     let clusters: BTreeSet<_> = names.iter().filter_map(|name| backup::cluster_of(name)).collect();
     let refusal = |cause: String, tried: &str| {
         let others = names.iter().filter(|name| *name != tried);
-        others.fold(CliError::failure(cause), |error, name| error.help(format!("--backup {name}")))
+        others.fold(Error::failure(cause), |error, name| error.help(format!("--backup {name}")))
     };
     let Some(name) = chosen.or(names.first().map(String::as_str)) else {
-        return Err(CliError::failure("the bucket has no backup of a cluster")
+        return Err(Error::failure("the bucket has no backup of a cluster")
             .help("name the brokers' remote.storage.url, with its prefix"));
     };
     if chosen.is_none() && clusters.len() > 1 {
@@ -205,7 +205,7 @@ async fn read_manifests(
 pub async fn store_id(store: &Store, cluster_id: &str) -> Outcome<String> {
     let own =
         store.markers().await.map_err(failed)?.into_iter().find(|marker| marker.cluster_id == cluster_id);
-    let missing = || CliError::failure("the bucket lacks the cluster's object in store/: copy that too");
+    let missing = || Error::failure("the bucket lacks the cluster's object in store/: copy that too");
     Ok(own.ok_or_else(missing)?.store_id)
 }
 
@@ -218,7 +218,7 @@ pub async fn take_over(store: &Store, marker: &Marker) -> Outcome {
     store.delete(earlier.iter().map(Marker::name).collect()).await.map_err(failed)
 }
 
-fn failed(error: TierError) -> CliError {
-    CliError::failure(error.to_string())
+fn failed(error: TierError) -> Error {
+    Error::failure(error.to_string())
         .help("check the URL, --endpoint, --region and --credentials-file, and repeat the command")
 }

@@ -92,13 +92,13 @@ async fn read_source(args: &RestoreArgs) -> Outcome<Source> {
     let Some(url) = args.from.iter().filter_map(|from| from.to_str()).find(|from| from.contains("://"))
     else {
         if args.bucket.backup.is_some() {
-            return Err(CliError::usage("--backup names an object, so it needs the URL of a bucket"));
+            return Err(Error::invalid("--backup names an object, so it needs the URL of a bucket"));
         }
         let (backup, path) = newest(&args.from)?;
         return Ok(Source { backup, place: path.display().to_string(), store: None });
     };
     if args.from.len() > 1 {
-        return Err(CliError::usage("name either one bucket, or files and directories"));
+        return Err(Error::invalid("name either one bucket, or files and directories"));
     }
     let store = args.bucket.store(url)?;
     let contents = Contents::read(&store, args.bucket.backup.as_deref()).await?;
@@ -110,11 +110,11 @@ async fn read_source(args: &RestoreArgs) -> Outcome<Source> {
 /// Starts the embedded store of a data directory. A missing one is created only if `creates` is set.
 async fn open_embedded(data: &Path, creates: bool) -> Outcome<EmbeddedEtcd> {
     if creates {
-        Volume::open(data).map_err(|error| CliError::cannot_write(data, &error))?;
+        Volume::open(data).map_err(|error| Error::cannot_write(data, &error))?;
     }
     let path = Some(data.join(embedded_etcd::FILE_NAME)).filter(|file| creates || read::exists(file));
     EmbeddedEtcd::start(EmbeddedOptions { path, ..EmbeddedOptions::default() }).await.map_err(|error| {
-        CliError::failure(format!("{:#}", anyhow::Error::new(error)))
+        Error::failure(format!("{:#}", anyhow::Error::new(error)))
             .at(data.display())
             .help("stop the broker first")
     })
@@ -151,7 +151,7 @@ async fn write(source: Source, stored: &StoredCluster, present: &TargetState, ar
     let (Source { mut backup, place, store }, failed) = (source, |error| args.etcd.error(&error));
     let purpose = if args.replace { Purpose::Replace } else { Purpose::Restore };
     if !copy::admits(stored, present, &backup, purpose).await.map_err(failed)? {
-        return Err(CliError::failure("this etcd has the cluster already: nothing was changed")
+        return Err(Error::failure("this etcd has the cluster already: nothing was changed")
             .help("to replace its metadata by that of the backup, add --replace"));
     }
     args.ownership.check(&present.image, &backup.image(), store.is_some())?;
@@ -187,7 +187,7 @@ fn newest(from: &[PathBuf]) -> Outcome<(Backup, PathBuf)> {
         if let Some((other, at)) =
             newest.as_ref().filter(|(newest, _)| newest.cluster_id != backup.cluster_id)
         {
-            return Err(CliError::failure(format!(
+            return Err(Error::failure(format!(
                 "backups of different clusters: {} and {}",
                 other.cluster_id, backup.cluster_id
             ))
@@ -198,9 +198,9 @@ fn newest(from: &[PathBuf]) -> Outcome<(Backup, PathBuf)> {
             newest = Some((backup, path));
         }
     }
-    let Some((backup, path)) = newest else { return Err(CliError::usage("name a backup")) };
+    let Some((backup, path)) = newest else { return Err(Error::invalid("name a backup")) };
     if last_taken_ms.saturating_sub(backup.taken_ms) > SAME_TIME_MS {
-        return Err(CliError::failure("the backup with the highest revision is not the last one: etcd went back to an older state in between")
+        return Err(Error::failure("the backup with the highest revision is not the last one: etcd went back to an older state in between")
             .at(path.display())
             .help("name only backups from after that, or only from before"));
     }

@@ -24,15 +24,15 @@ impl OwnershipArgs {
         let is_rehearsal = (has_cluster && present.is_store_read_only()) || restored.is_store_read_only();
         let has_to_choose = is_bucket || (!has_cluster && restored.store_id().is_some());
         if self.take_over && is_rehearsal {
-            Err(CliError::failure(
+            Err(Error::failure(
                 "a rehearsal cannot take the bucket over: what it has deleted would be deleted there",
             )
             .help("restore a backup of the original cluster into an empty etcd"))
         } else if (self.rehearse || is_rehearsal) && has_cluster && !present.is_store_read_only() {
-            Err(CliError::failure("this etcd has the original cluster, which a rehearsal must not replace")
+            Err(Error::failure("this etcd has the original cluster, which a rehearsal must not replace")
                 .help("name another etcd, or another --cluster"))
         } else if has_to_choose && !self.rehearse && !self.take_over {
-            Err(CliError::usage(
+            Err(Error::invalid(
                 "the cluster uses a bucket, which only one cluster may change: nothing was written",
             )
             .help("if the original cluster is lost, or gets its etcd back: --take-over")

@@ -27,7 +27,7 @@ pub fn print(contents: &Contents) {
     let image = &contents.image;
     let replicas = image.partitions().flat_map(|(.., state)| &state.replicas);
     let brokers: BTreeSet<_> = image.broker_meta.keys().chain(replicas).collect();
-    message!("Partitions get leaders when brokers with all of these node.id run: {}", output::list(brokers));
+    message!("Partitions get leaders when brokers with all of these node.id run: {}", words::list(brokers));
 }
 
 fn topics(image: &ClusterImage) -> impl Iterator<Item = &TopicImage> {

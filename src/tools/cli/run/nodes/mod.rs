@@ -18,7 +18,7 @@ use crate::cli::client::security::ClientSecurityArgs;
 use crate::cli::config::load_options;
 use crate::cli::prelude::*;
 use crate::cli::run;
-use crate::cli::runtime::{StopSignals, listen_for};
+use crate::cli::signals::{StopSignals, listen_for};
 use crate::config::Mode;
 use crate::embedded_etcd::{self, EmbeddedEtcd, EmbeddedOptions, StartError};
 use crate::sys::child::Child;
@@ -51,10 +51,10 @@ pub async fn dev(mut args: DevArgs, count: u8) -> Outcome {
     let scratch = scratch_of(&args)?;
     let given = scratch.as_ref().map(|scratch| scratch.path().to_owned()).or(args.data);
     let data = std::path::absolute(given.unwrap_or_else(|| PathBuf::from(DATA)))
-        .map_err(|error| CliError::failure(format!("the data directory: {error}")))?;
+        .map_err(|error| Error::failure(format!("the data directory: {error}")))?;
     if read::exists(&data.join("meta.properties")) {
         let message = "the directory holds the data of a single node, which is another cluster";
-        let error = CliError::new(Exit::Config, message).at(data.display());
+        let error = Error::new(ErrorKind::InvalidConfig, message).at(data.display());
         return Err(error.help("another directory: ketcd dev --nodes 3 --data DIR"));
     }
     dev_store::add_settings(args.tiered, Some(&data), &mut args.set)?;
@@ -62,7 +62,7 @@ pub async fn dev(mut args: DevArgs, count: u8) -> Outcome {
     let reused = read::exists(&data.join(embedded_etcd::FILE_NAME));
     for node in &plan.nodes {
         small_file::replace_unsynced(&node.file, node.properties.as_bytes())
-            .map_err(|error| CliError::failure(format!("{}: {error}", node.file.display())))?;
+            .map_err(|error| Error::failure(format!("{}: {error}", node.file.display())))?;
     }
     // Configuration errors are printed once, before any process starts.
     let first = plan.nodes.first().map(|node| node.file.clone());
@@ -98,13 +98,13 @@ pub async fn dev(mut args: DevArgs, count: u8) -> Outcome {
 /// Starts the nodes and waits until they form a cluster.
 async fn serve<'a>(plan: &'a Plan, log_level: Option<&str>, nodes: &mut Vec<NodeProcess<'a>>) -> Outcome {
     let program = std::env::current_exe().map_err(|error| {
-        CliError::new(Exit::Internal, format!("cannot find the path of this program: {error}"))
+        Error::new(ErrorKind::Internal, format!("cannot find the path of this program: {error}"))
     })?;
     for node in &plan.nodes {
         let mut arguments = vec!["broker".to_owned(), "--config".to_owned(), node.file.display().to_string()];
         arguments.extend(log_level.iter().flat_map(|level| ["--log-level".to_owned(), (*level).to_owned()]));
         let child = Child::start(&program, &arguments, Plan::hidden_variables(), &node.log)
-            .map_err(|error| CliError::failure(format!("node {} cannot be started: {error}", node.id)))?;
+            .map_err(|error| Error::failure(format!("node {} cannot be started: {error}", node.id)))?;
         nodes.push(NodeProcess { plan: node, child });
     }
     let clock = Clock::system();
@@ -119,7 +119,7 @@ async fn serve<'a>(plan: &'a Plan, log_level: Option<&str>, nodes: &mut Vec<Node
             return Ok(());
         }
         if clock.elapsed() >= until {
-            let last = plan.nodes.last().ok_or_else(|| CliError::failure("no nodes"))?;
+            let last = plan.nodes.last().ok_or_else(|| Error::failure("no nodes"))?;
             return Err(did_not_start(last, "or another node did not join the others in time"));
         }
         tokio::time::sleep(START_POLL).await;
@@ -139,18 +139,18 @@ async fn is_formed(plan: &Plan) -> bool {
 
 /// The ports of the brokers that a client of this node finds. If its port is taken, the client may reach another cluster.
 async fn ports_known_to(node: &NodePlan) -> BTreeSet<i32> {
-    let connect = ConnectArgs {
+    let options = ConnectArgs {
         bootstrap: format!("127.0.0.1:{}", node.port),
         timeout: Duration::from_secs(2),
         security: ClientSecurityArgs::default(),
     };
-    let Ok(mut cluster) = Cluster::connect(&connect).await else { return BTreeSet::new() };
+    let Ok(mut cluster) = connect(&options).await else { return BTreeSet::new() };
     let metadata = cluster.refresh(Some(&[]), false).await;
     metadata.map(|metadata| metadata.brokers.iter().map(|broker| broker.port).collect()).unwrap_or_default()
 }
 
 /// Explains why the cluster's metadata store did not start: usually the same command runs already.
-fn store_error(plan: &Plan, error: StartError) -> CliError {
+fn store_error(plan: &Plan, error: StartError) -> Error {
     let cause = match &error {
         StartError::Listen { listen, .. } => match process::listener_of(listen.port()) {
             Some(holder) => {
@@ -163,19 +163,20 @@ fn store_error(plan: &Plan, error: StartError) -> CliError {
     };
     let count = plan.nodes.len();
     let port = (plan.etcd_port - ETCD_PORT_OFFSET).saturating_add(10_000);
-    CliError::new(Exit::Config, format!("the metadata store of the cluster did not start: {cause}"))
+    Error::new(ErrorKind::InvalidConfig, format!("the metadata store of the cluster did not start: {cause}"))
         .at(plan.data.display())
         .help("if the cluster runs already, show it: ketcd cluster")
         .help(format!("a second cluster: ketcd dev --nodes {count} --port {port} --data DIR"))
 }
 
 /// The error for a node that did not start. Prints the end of its log.
-fn did_not_start(node: &NodePlan, what: &str) -> CliError {
+fn did_not_start(node: &NodePlan, what: &str) -> Error {
     let text = read::small(&node.log, TAIL_BYTES_MAX).unwrap_or_default();
     let text = String::from_utf8_lossy(&text);
     let lines: Vec<&str> = text.lines().collect();
     let tail = lines.get(lines.len().saturating_sub(TAIL_LINES)..).unwrap_or_default();
-    let mut error = CliError::new(Exit::Config, format!("node {} {what}", node.id)).at(node.log.display());
+    let mut error =
+        Error::new(ErrorKind::InvalidConfig, format!("node {} {what}", node.id)).at(node.log.display());
     if tail.iter().any(|line| line.contains("port ")) {
         error = error.help("other ports: ketcd dev --nodes 3 --port 19092");
     }

@@ -61,15 +61,15 @@ impl Plan {
         if port == 0 {
             let message =
                 "--port 0 cannot be used with --nodes: a node that is started again needs its old port";
-            return Err(CliError::usage(message).help("ketcd dev --nodes 3 --port 19092"));
+            return Err(Error::invalid(message).help("ketcd dev --nodes 3 --port 19092"));
         }
         if port.checked_add(ETCD_PORT_OFFSET).is_none() {
-            return Err(CliError::usage(format!(
+            return Err(Error::invalid(format!(
                 "--port {port} leaves no room for the admin ports and etcd's (P+{ETCD_PORT_OFFSET})"
             )));
         }
         if let Some((key, _)) = set.iter().find(|(key, _)| OWN_KEYS.contains(&key.as_str())) {
-            return Err(CliError::usage(format!(
+            return Err(Error::invalid(format!(
                 "--set {key} cannot be used with --nodes: each node has its own"
             ))
             .help("--port and --data set the ports and directories of all nodes"));

@@ -1,14 +1,10 @@
 //! `ketcd topic consume --decode`.
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use super::format::RecordView;
 use crate::cli::prelude::*;
+use crate::records::printer::Decoding;
 use crate::schemas::{Decoder, RegistrySettings};
-
-/// The most different warnings.
-const WARNINGS_MAX: usize = 100;
 
 #[derive(Debug, clap::Args)]
 pub struct DecodeArgs {
@@ -31,27 +27,7 @@ impl DecodeArgs {
             std::env::var("KETCD_SCHEMA_REGISTRY_BASIC_AUTH_USER_INFO").ok().filter(|it| !it.is_empty());
         let settings =
             RegistrySettings { url, login: login.map(Into::into), ca_file: self.schema_registry_ca };
-        let decoder = Decoder::new(&settings).map_err(CliError::usage)?;
-        Ok(Some(Decoding { decoder, warned: BTreeSet::new() }))
-    }
-}
-
-pub struct Decoding {
-    decoder: Decoder,
-    warned: BTreeSet<String>,
-}
-
-impl Decoding {
-    /// Decodes a record. Each reason why that fails is printed once.
-    pub async fn decode(&mut self, record: &mut RecordView<'_>) {
-        record.decode(&self.decoder).await;
-        for (part, why) in record.decoding_errors() {
-            if self.warned.len() < WARNINGS_MAX && self.warned.insert(why.to_owned()) {
-                let RecordView { topic, partition, offset, .. } = &record;
-                message!(
-                    "warning: the {part} at offset {offset} of {topic}-{partition} is not decoded: {why}"
-                );
-            }
-        }
+        let decoder = Decoder::new(&settings).map_err(Error::invalid)?;
+        Ok(Some(Decoding::new(decoder, |warning| message!("warning: {warning}"))))
     }
 }

@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::cli::client::coordinators::Kind;
-use crate::cli::client::no_leader;
-use crate::cli::client::start::Start;
-use crate::cli::group::committed::{Offsets, commit_as, committed, first_code};
-use crate::cli::group::{assignment, group_id};
+use crate::admin::client::coordinators::Kind;
+use crate::admin::client::no_leader;
+use crate::admin::client::start::Start;
+use crate::admin::group::committed::{Offsets, commit_as, committed, first_code};
+use crate::admin::group::{assignment, group_id};
 use crate::cli::prelude::*;
 use crate::client::StrBytes;
 use crate::client::messages::join_group_request::JoinGroupRequestProtocol;
@@ -170,7 +170,7 @@ impl Member {
         self.generation = Some(joined.generation_id);
         let assignment = assignment::read(&synced.assignment);
         let mut assignment = assignment
-            .ok_or_else(|| CliError::failure("the leader of the group has sent an unreadable assignment"))?;
+            .ok_or_else(|| Error::failure("the leader of the group has sent an unreadable assignment"))?;
         Ok(Some(assignment.remove(topic).unwrap_or_default()))
     }
 

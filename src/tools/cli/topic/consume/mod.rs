@@ -3,23 +3,22 @@
 mod decoding;
 pub mod format;
 mod member;
-pub mod reading;
-mod transactions;
 
-use std::io::{IsTerminal as _, Write as _};
+use std::io::IsTerminal as _;
 
-use self::decoding::{DecodeArgs, Decoding};
-use self::format::{Pattern, RecordFormat, RecordView};
+use self::decoding::DecodeArgs;
+use self::format::{Pattern, RecordFormat};
 use self::member::Member;
-use self::reading::{Sink, TopicReader};
 use super::meter::Meter;
-use crate::cli::client::no_leader;
-use crate::cli::client::offsets::Isolation;
-use crate::cli::client::records::FETCH_BYTES_MAX;
-use crate::cli::client::start::Start;
+use crate::admin::client::no_leader;
+use crate::admin::client::offsets::Isolation;
+use crate::admin::client::start::Start;
 use crate::cli::prelude::*;
-use crate::cli::runtime::StopSignals;
-use crate::cli::terminal::output::{Stdout, json_line};
+use crate::cli::signals::StopSignals;
+use crate::records::printer::Printer;
+use crate::records::reading::TopicReader;
+
+pub use crate::records::reading;
 
 /// Options of `ketcd topic consume`.
 #[derive(Debug, clap::Args)]
@@ -73,7 +72,7 @@ pub struct ConsumeArgs {
 /// Runs the command.
 pub async fn run(args: ConsumeArgs) -> Outcome {
     let decoding = args.decode.decoding()?;
-    let mut cluster = Cluster::connect(&args.connect).await?;
+    let mut cluster = connect(&args.connect).await?;
     if args.read_committed {
         cluster.isolation = Isolation::ReadCommitted;
     }
@@ -86,45 +85,50 @@ pub async fn run(args: ConsumeArgs) -> Outcome {
     let next = places.into_iter().map(|(partition, place)| (partition, place.offset)).collect();
     let printer = Printer {
         left: args.count.unwrap_or(u64::MAX),
-        pattern: args.format,
-        format: args.output,
+        pattern: (args.output == RecordFormat::Plain).then_some(args.format),
         decoding,
         out: output::stdout(),
         is_terminal: std::io::stdout().is_terminal(),
         records: 0,
         bytes: 0,
+    };
+    let mut consumer = Consumer {
+        reader: TopicReader::new(topic, next, args.exit_at_end.then_some(ends), printer),
         // The records themselves show the progress on a terminal.
         meter: Meter::start("consumed", std::io::stderr().is_terminal() && !std::io::stdout().is_terminal()),
         says_that_it_waits: std::io::stderr().is_terminal() && !args.exit_at_end,
     };
-    let mut consumer = TopicReader::new(topic, next, args.exit_at_end.then_some(ends), printer);
+
     if let Some(group) = args.group {
         return in_group(consumer, Member::new(group, from), &mut cluster).await;
     }
     if leaderless.is_some() {
         message!("warning: partitions without a leader are not read: see ketcd cluster health");
     }
-    while !consumer.is_done() {
+    while !consumer.reader.is_done() {
         consumer.print(&mut cluster).await?;
     }
     // A script must not take the records of the other partitions for the whole topic.
-    leaderless.filter(|_| consumer.sink.left > 0).map_or(Ok(()), |index| Err(no_leader(&args.topic, index)))
+    leaderless
+        .filter(|_| consumer.reader.sink.left > 0)
+        .map_or(Ok(()), |index| Err(no_leader(&args.topic, index)))
 }
 
 /// Reads the partitions that the group assigns, until the end or a signal. Then commits and leaves, so that others need not wait.
-async fn in_group(mut consumer: TopicReader<Printer>, mut member: Member, cluster: &mut Cluster) -> Outcome {
+async fn in_group(mut consumer: Consumer, mut member: Member, cluster: &mut Cluster) -> Outcome {
     let mut stop = StopSignals::new()?;
     let reading = async {
         loop {
-            if let Some(offsets) = member.poll_group(cluster, &consumer.name).await? {
+            if let Some(offsets) = member.poll_group(cluster, &consumer.reader.name).await? {
                 // The topic may have new partitions.
-                (consumer.next, consumer.topic) = (offsets, cluster.topic(&consumer.name).await?);
+                consumer.reader.topic = cluster.topic(&consumer.reader.name).await?;
+                consumer.reader.next = offsets;
             }
-            if consumer.is_done() {
+            if consumer.reader.is_done() {
                 return Ok(());
             }
             consumer.print(cluster).await?;
-            member.mark_consumed(&consumer.next);
+            member.mark_consumed(&consumer.reader.next);
         }
     };
     let read: Outcome = tokio::select! {
@@ -132,59 +136,26 @@ async fn in_group(mut consumer: TopicReader<Printer>, mut member: Member, cluste
         _ = stop.recv() => Ok(()),
     };
     // A request may have been cut off.
-    let left = async { member.leave(cluster.connect_again().await?, &consumer.name).await }.await;
+    let left = async { member.leave(cluster.connect_again().await?, &consumer.reader.name).await }.await;
     read.and(left)
 }
 
-/// Prints records, and counts them.
-struct Printer {
-    pattern: Pattern,
-    format: RecordFormat,
-    decoding: Option<Decoding>,
-    out: Stdout,
-    is_terminal: bool,
-    /// Records left to print.
-    left: u64,
-    records: u64,
-    /// The bytes of keys and values.
-    bytes: u64,
+/// Prints records, and tells a terminal how far it is.
+struct Consumer {
+    reader: TopicReader<Printer>,
     meter: Meter,
     /// Until it has said so.
     says_that_it_waits: bool,
 }
 
-impl Sink for Printer {
-    const RESPONSE_BYTES: i32 = FETCH_BYTES_MAX;
-
-    fn is_full(&self) -> bool {
-        self.left == 0
-    }
-
-    async fn take(&mut self, mut record: RecordView<'_>) -> Outcome {
-        if let Some(decoding) = &mut self.decoding {
-            decoding.decode(&mut record).await;
-        }
-        match self.format {
-            RecordFormat::Plain => self.pattern.write(&record, self.is_terminal, &mut self.out)?,
-            RecordFormat::Json => json_line(&record, &mut self.out)?,
-        }
-        self.left -= 1;
-        self.records += 1;
-        self.bytes +=
-            [record.key, record.value].iter().flatten().map(|part| part.0.len() as u64).sum::<u64>();
-        Ok(())
-    }
-}
-
-impl TopicReader<Printer> {
+impl Consumer {
     /// Prints what the leaders return. A broker that restarts is back soon; the offsets are kept in this process.
     async fn print(&mut self, cluster: &mut Cluster) -> Outcome {
         retry(Some(cluster.timeout), async || {
-            let read = self.round(cluster).await;
-            self.sink.out.flush()?;
+            let read = self.reader.print_round(cluster).await;
             match &read {
                 Ok(()) => self.report(),
-                Err(error) if error.exit == Exit::Unreachable => {
+                Err(error) if error.kind == ErrorKind::Unreachable => {
                     message!("{}; looking for another leader", error.cause);
                 }
                 Err(_) => {}
@@ -196,18 +167,19 @@ impl TopicReader<Printer> {
 
     /// Tells a terminal how far the end is.
     fn report(&mut self) {
-        let Printer { records, bytes, left, .. } = self.sink;
-        let ends = self.ends.as_ref().unwrap_or(&self.high_watermarks);
+        let Printer { records, bytes, left, .. } = self.reader.sink;
+        let ends = self.reader.ends.as_ref().unwrap_or(&self.reader.high_watermarks);
         let unread = self
+            .reader
             .next
             .iter()
             .map(|(partition, next)| Some((ends.get(partition)? - next).max(0).unsigned_abs()));
         let unread = unread.sum::<Option<u64>>().map(|unread| unread.min(left));
         let part = unread.filter(|unread| *unread > 0).map(|unread| (records, records + unread));
-        self.sink.meter.show(records, bytes, part);
-        if unread == Some(0) && left > 0 && std::mem::take(&mut self.sink.says_that_it_waits) {
+        self.meter.show(records, bytes, part);
+        if unread == Some(0) && left > 0 && std::mem::take(&mut self.says_that_it_waits) {
             let hint = if records == 0 { "; --from start reads earlier ones" } else { "" };
-            message!("at the end of {}: waiting for new records, until Ctrl-C{hint}", self.name);
+            message!("at the end of {}: waiting for new records, until Ctrl-C{hint}", self.reader.name);
         }
     }
 }

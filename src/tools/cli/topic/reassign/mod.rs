@@ -5,12 +5,13 @@ pub(in crate::cli) mod running;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::cli::client::broker_ids;
+use running::running;
+
+use crate::admin::client::broker_ids;
 use crate::cli::prelude::*;
 use crate::client::admin::configs::{self, Resource};
 use crate::client::admin::replicas::{self, Candidate, MIN_IN_SYNC};
 use crate::client::admin::topics;
-use running::running;
 
 /// Options of `ketcd topic reassign`.
 #[derive(Debug, clap::Args)]
@@ -70,7 +71,7 @@ struct Move {
 
 /// Runs the command.
 pub async fn run(args: ReassignArgs) -> Outcome {
-    let mut cluster = Cluster::connect(&args.common.connect).await?;
+    let mut cluster = connect(&args.common.connect).await?;
     let is_change =
         !args.partitions.is_empty() || args.replication_factor.is_some() || !args.brokers.is_empty();
     if let Some(topic) = args.topic.as_deref().filter(|_| args.cancel) {
@@ -114,11 +115,11 @@ async fn moves(cluster: &mut Cluster, topic: &str, args: &ReassignArgs) -> Outco
         let mut candidates = Candidate::all_in(&cluster.metadata, &mut cluster.first).await;
         candidates.retain(|broker| args.brokers.is_empty() || args.brokers.contains(&broker.id));
         if let Some(unknown) = args.brokers.iter().find(|id| !candidates.iter().any(|one| one.id == **id)) {
-            return Err(CliError::failure(format!("broker {unknown} is not in the cluster"))
+            return Err(Error::failure(format!("broker {unknown} is not in the cluster"))
                 .at(cluster.address())
                 .help("list the brokers: ketcd cluster brokers"));
         }
-        replicas::place(&current, &candidates, args.replication_factor).map_err(CliError::usage)?
+        replicas::place(&current, &candidates, args.replication_factor).map_err(Error::invalid)?
     } else {
         args.partitions.iter().cloned().collect()
     };
@@ -164,7 +165,7 @@ async fn wait(cluster: &mut Cluster, topic: Option<&str>, limit: Option<Duration
         running::add_sizes(cluster, &mut moving).await?;
         progress.show(|| running::progress(&moving));
         let cause = format!("the replicas of {} are still moving", count(moving.len(), "partition"));
-        Err(CliError::new(Exit::Temporary, cause)
+        Err(Error::new(ErrorKind::Temporary, cause)
             .help("the moves continue without this command; to see them: ketcd topic reassign"))
     })
     .await

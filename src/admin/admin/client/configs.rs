@@ -1,0 +1,76 @@
+//! Finds the broker to ask about a configuration.
+
+use serde::de::DeserializeOwned;
+
+use crate::admin::prelude::*;
+use crate::client::BrokerConn;
+use crate::client::admin::configs::{self, ConfigValue, Resource};
+use crate::client::admin::replicas::MIN_IN_SYNC;
+use crate::config::ConfigSource;
+
+impl Cluster {
+    /// All keys of a resource, sorted by name.
+    pub async fn describe_configs(&mut self, resource: &Resource) -> Outcome<Vec<ConfigValue>> {
+        let peer = match resource {
+            // Only the broker itself knows its configuration.
+            Resource::Broker(id) => {
+                self.brokers().await?;
+                self.broker(*id).await?
+            }
+            _ => &mut self.first,
+        };
+        let mut values = configs::describe_one(peer, resource, None).await?;
+        let is_copied =
+            |value: &&mut ConfigValue| value.key == MIN_IN_SYNC && value.source == ConfigSource::AllBrokers;
+        if let Some(value) = values.iter_mut().find(is_copied).filter(|_| *resource != Resource::AllBrokers) {
+            value.source = static_source(peer, resource).await.unwrap_or(value.source);
+        }
+        Ok(values)
+    }
+
+    /// Gives keys other values in one request; `None` removes a value.
+    pub async fn alter_configs<'a>(
+        &mut self,
+        resource: &Resource,
+        changes: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
+    ) -> Outcome {
+        let peer = match resource {
+            // Apache Kafka changes a broker's configuration only through that broker; ketcd also that of a stopped one.
+            Resource::Broker(id) if self.brokers().await?.contains(id) => self.broker(*id).await?,
+            _ => &mut self.first,
+        };
+        Ok(configs::alter(peer, resource, changes).await?)
+    }
+
+    /// A list that a broker of ketcd reports as the entry `name` of its configuration. `what` it lists is for messages.
+    pub async fn listed_by<T: DeserializeOwned>(
+        &mut self,
+        broker: i32,
+        name: &str,
+        what: &str,
+    ) -> Outcome<Vec<T>> {
+        let entry = self.broker(broker).await?.broker_config_entry(broker, name).await?;
+        let entry = entry.ok_or_else(|| {
+            Error::failure(format!("broker {broker} does not list {what}"))
+                .help("this needs a broker of ketcd, and the DescribeConfigs permission on the cluster")
+        })?;
+        serde_json::from_str(&entry).map_err(|error| {
+            Error::failure(format!("broker {broker} lists its {what} in an unknown format: {error}"))
+        })
+    }
+}
+
+/// Where `min.insync.replicas` comes from, unless it was set for all brokers at run time. Brokers report that in either case, because
+/// Kafka's controller copies the static value (KIP-966).
+async fn static_source(peer: &mut BrokerConn, resource: &Resource) -> Option<ConfigSource> {
+    let for_all = configs::describe_one(peer, &Resource::AllBrokers, Some(&[MIN_IN_SYNC])).await.ok()?;
+    if !for_all.is_empty() {
+        return None;
+    }
+    let request =
+        DescribeConfigsRequest::default().with_resources(vec![resource.query(Some(&[MIN_IN_SYNC]))]);
+    let synonyms =
+        peer.call(&request.with_include_synonyms(true)).await.ok()?.results.pop()?.configs.pop()?.synonyms;
+    let mut sources = synonyms.iter().filter_map(|synonym| ConfigSource::from_code(synonym.source));
+    sources.find(|source| !source.is_dynamic())
+}

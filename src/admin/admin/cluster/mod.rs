@@ -1,0 +1,231 @@
+//! The state of a cluster: its brokers, and what is wrong with it.
+
+pub mod snapshot;
+pub mod traffic;
+
+use std::collections::BTreeMap;
+
+use self::snapshot::{BrokerProblem, ClusterSnapshot, Disk};
+use crate::admin::prelude::*;
+use crate::admin::topic::deleted::logs_to_undelete;
+use crate::admin::topic::list::is_under_replicated;
+use crate::client::messages::metadata_response::MetadataResponsePartition;
+use crate::client::reports::{ProblemKind, Sample};
+
+/// The cluster, as `-o json` prints it.
+#[derive(Debug, Serialize)]
+pub struct Report {
+    pub cluster_id: Option<String>,
+    pub controller: Option<i32>,
+    pub healthy: bool,
+    pub problems: Vec<String>,
+    /// Problems that the brokers report, with their kinds. Their texts are in `problems` too.
+    pub broker_problems: Vec<BrokerProblem>,
+    /// Risks that are not yet failures. They do not change `healthy`.
+    pub warnings: Vec<String>,
+    /// The warnings by broker, with their kinds.
+    pub broker_warnings: Vec<BrokerProblem>,
+    pub brokers: Vec<Broker>,
+    pub topics: usize,
+    pub partitions: usize,
+    pub leaderless_partitions: usize,
+    pub under_min_isr_partitions: usize,
+    pub under_replicated_partitions: usize,
+}
+
+#[derive(Debug, Default, Serialize)]
+pub struct Broker {
+    pub id: i32,
+    pub host: String,
+    pub port: i32,
+    pub rack: Option<String>,
+    pub leaders: usize,
+    pub replicas: usize,
+    /// Bytes of all partitions in its log directories; `None` if the broker does not report it.
+    pub size_bytes: Option<u64>,
+    pub reachable: bool,
+    /// The broker is known, but not registered.
+    pub fenced: bool,
+    /// `ok`, `draining`, `drained`, `unreachable` or `away`.
+    pub state: &'static str,
+    /// The version of ketcd that it runs.
+    pub version: Option<String>,
+    pub disks: Vec<Disk>,
+    /// Its newest traffic sample.
+    pub traffic: Option<Sample>,
+}
+
+/// Most partitions that are listed for one problem.
+const NAMED_MAX: usize = 5;
+
+/// Asks every broker.
+pub async fn state(cluster: &mut Cluster) -> Outcome<Report> {
+    snapshot::collect_snapshot(cluster).await.map(report)
+}
+
+/// Finds the problems in what the brokers have told.
+pub fn report(seen: ClusterSnapshot) -> Report {
+    let metadata = &seen.metadata;
+    let partitions = || metadata.topics.iter().flat_map(|topic| &topic.partitions);
+    let brokers = brokers(&seen);
+    let leaderless = places(&seen, |_, partition| partition.leader_id.0 < 0);
+    let few = places(&seen, |topic, partition| {
+        let asked = seen.min_isr.get(topic).copied().unwrap_or(0);
+        partition.isr_nodes.len() < asked.min(seen.old_replicas(topic, partition).len())
+    });
+    let behind = places(&seen, |topic, partition| {
+        is_under_replicated(&seen.old_replicas(topic, partition), &partition.isr_nodes)
+    });
+    let mut problems = Vec::new();
+    if metadata.controller_id.0 < 0 {
+        problems.push("no controller is elected".to_owned());
+    }
+    problems.extend(brokers.iter().filter_map(|broker| offline_problem(&seen, broker)));
+    problems
+        .extend(seen.problems.iter().map(|problem| format!("broker {}: {}", problem.broker, problem.text)));
+    for (places, what) in [
+        (&leaderless, "without a leader"),
+        (&few, "under min.insync.replicas"),
+        (&behind, "under-replicated"),
+    ] {
+        if let Some(first) = places.first() {
+            let (count, some) = (count(places.len(), "partition"), some(places));
+            problems.push(format!("{count} {what}: {some}; see ketcd why {first}"));
+        }
+    }
+    for topic in metadata.topics.iter().filter(|topic| topic.error_code != 0) {
+        let code = ErrorCode::from_code(topic.error_code).map_or("an unknown error", ErrorCode::name);
+        problems.push(format!("topic {}: {code}", name_of(topic)));
+    }
+    Report {
+        cluster_id: metadata.cluster_id.as_ref().map(|id| id.to_string()),
+        controller: Some(metadata.controller_id.0).filter(|id| *id >= 0),
+        healthy: problems.is_empty(),
+        problems,
+        brokers,
+        topics: metadata.topics.len(),
+        partitions: partitions().count(),
+        leaderless_partitions: leaderless.len(),
+        under_min_isr_partitions: few.len(),
+        under_replicated_partitions: behind.len(),
+        broker_problems: seen.problems,
+        warnings: warnings(&seen.warnings),
+        broker_warnings: seen.warnings,
+    }
+}
+
+/// Each text once, with the brokers that report it: all brokers usually have the same etcd and the same settings.
+fn warnings(reported: &[BrokerProblem]) -> Vec<String> {
+    let mut by_text: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for warning in reported {
+        by_text.entry(&warning.text).or_default().push(warning.broker.to_string());
+    }
+    let line = |(text, brokers): (&str, Vec<String>)| {
+        format!("{} {}: {text}", if brokers.len() == 1 { "broker" } else { "brokers" }, some(&brokers))
+    };
+    by_text.into_iter().map(line).collect()
+}
+
+/// What is wrong with a broker that does not respond, and the remedy.
+fn offline_problem(seen: &ClusterSnapshot, broker: &Broker) -> Option<String> {
+    let Broker { id, host, port, .. } = broker;
+    if !broker.fenced {
+        return (!broker.reachable).then(|| format!("broker {id} cannot be reached at {host}:{port}"));
+    }
+    let mut known = match host.as_str() {
+        "" => "it has replicas and is not registered".to_owned(),
+        _ => format!("it was last seen at {host}:{port}"),
+    };
+    let logs = logs_to_undelete(&seen.deleted, *id);
+    known.extend(logs.as_ref().map(|logs| format!(", and may have {logs}")));
+    let repair = match broker.replicas {
+        0 if logs.is_some() => format!("unregister {id} --yes"),
+        0 => format!("unregister {id}"),
+        _ => format!("drain {id} --replicas --wait"),
+    };
+    Some(format!(
+        "broker {id} is offline: {known}; start it, or if it is permanently gone: ketcd cluster {repair}"
+    ))
+}
+
+/// All brokers: registered ones, fenced ones, and those that only have replicas.
+fn brokers(seen: &ClusterSnapshot) -> Vec<Broker> {
+    let away = |id| Broker { id, fenced: true, state: "away", ..Broker::default() };
+    let mut brokers: BTreeMap<i32, Broker> = BTreeMap::new();
+    for broker in &seen.metadata.brokers {
+        let id = broker.node_id.0;
+        let (disks, status) = (seen.disks.get(&id), seen.statuses.get(&id));
+        brokers.insert(
+            id,
+            Broker {
+                id,
+                host: broker.host.to_string(),
+                port: broker.port,
+                rack: broker.rack.as_ref().map(|rack| rack.to_string()),
+                size_bytes: disks.map(|disks| disks.iter().map(|disk| disk.size_bytes).sum()),
+                reachable: !seen.silent.contains(&id),
+                state: state_of(seen, id),
+                version: status.map(|status| status.version.clone()),
+                disks: disks.cloned().unwrap_or_default(),
+                traffic: status.and_then(|status| status.traffic.last().copied()),
+                ..Broker::default()
+            },
+        );
+    }
+    // A broker that died a moment ago is still in the list that clients get.
+    for (id, (host, port)) in &seen.fenced {
+        brokers.insert(*id, Broker { host: host.clone(), port: *port, ..away(*id) });
+    }
+    for partition in seen.metadata.topics.iter().flat_map(|topic| &topic.partitions) {
+        for id in &partition.replica_nodes {
+            brokers.entry(id.0).or_insert_with(|| away(id.0)).replicas += 1;
+        }
+        if let Some(leader) = brokers.get_mut(&partition.leader_id.0) {
+            leader.leaders += 1;
+        }
+    }
+    brokers.into_values().collect()
+}
+
+/// The state of a registered broker.
+fn state_of(seen: &ClusterSnapshot, id: i32) -> &'static str {
+    let reports =
+        |kind: ProblemKind| seen.problems.iter().any(|it| it.broker == id && it.kind == kind.name());
+    match id {
+        _ if seen.silent.contains(&id) => "unreachable",
+        _ if reports(ProblemKind::Draining) => "draining",
+        _ if reports(ProblemKind::Drained) => "drained",
+        _ => "ok",
+    }
+}
+
+/// Names of the partitions for which `matches` is true.
+fn places(seen: &ClusterSnapshot, matches: impl Fn(&str, &MetadataResponsePartition) -> bool) -> Vec<String> {
+    let mut places = Vec::new();
+    for topic in &seen.metadata.topics {
+        let name = name_of(topic);
+        let found = topic.partitions.iter().filter(|partition| matches(&name, partition));
+        places.extend(found.map(|partition| format!("{name}-{}", partition.partition_index)));
+    }
+    places
+}
+
+/// The first [`NAMED_MAX`] names, and how many more there are.
+pub fn some(places: &[String]) -> String {
+    let shown = places.iter().take(NAMED_MAX).cloned().collect::<Vec<_>>().join(", ");
+    match places.len().saturating_sub(NAMED_MAX) {
+        0 => shown,
+        more => format!("{shown} and {more} more"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_partition_list_is_shortened() {
+        let names: Vec<String> = (0..7).map(|n| format!("t-{n}")).collect();
+        assert_eq!(some(&names), "t-0, t-1, t-2, t-3, t-4 and 2 more");
+    }
+}

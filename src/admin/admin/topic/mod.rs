@@ -1,0 +1,9 @@
+//! Topics: their partitions, settings, sizes and reassignments.
+
+pub mod create;
+pub mod deleted;
+pub mod describe;
+pub mod list;
+pub mod reassignments;
+pub mod tiers;
+pub mod usage;

@@ -1,0 +1,11 @@
+//! The questions to a cluster that the commands and the web UI of ketcd share.
+#![cfg(target_os = "linux")]
+#![deny(unsafe_code)]
+#![cfg_attr(not(test), warn(unused_crate_dependencies))]
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::cast_possible_truncation))]
+
+pub mod admin;
+
+use ketcd_base::{client, config, protocol, security, types};
+use ketcd_cluster::{coordinator, metadata};
+use ketcd_service::{broker, handlers};

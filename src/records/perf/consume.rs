@@ -1,0 +1,28 @@
+//! Fetches from a partition repeatedly.
+
+use futures_util::future::LocalBoxFuture;
+
+use super::reader::PartitionReader;
+use super::run::Run;
+use crate::admin::prelude::*;
+
+/// Reads until the future is dropped. Begins again at the first offset of `restart` when the second is reached.
+pub fn drive(
+    run: &Run,
+    mut reader: PartitionReader,
+    restart: Option<(i64, i64)>,
+) -> LocalBoxFuture<'_, Outcome> {
+    Box::pin(async move {
+        loop {
+            let since = run.now();
+            let fetched = reader.fetch().await?;
+            run.latency(&run.latencies, since);
+            run.count(fetched.records, fetched.bytes);
+            if let Some((start, end)) = restart
+                && reader.next >= end
+            {
+                reader.next = start;
+            }
+        }
+    })
+}

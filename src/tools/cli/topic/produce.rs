@@ -1,0 +1,139 @@
+//! `ketcd topic produce`: writes one record for each line of stdin or a file.
+
+use std::io::{IsTerminal as _, Read};
+use std::path::Path;
+
+use super::consume::format::RecordFormat;
+use super::meter::Meter;
+use crate::admin::client::records::Acks;
+use crate::cli::prelude::*;
+use crate::cli::terminal::input::{acks, codec};
+use crate::protocol::records::compression::Codec;
+use crate::records::produce::input::LineFormat;
+use crate::records::produce::sender::Written;
+use crate::records::produce::{Producer, Sent, Settings, records};
+use crate::sys::files::read;
+
+pub use crate::records::produce::{partitioner, sender};
+
+/// Options of `ketcd topic produce`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  echo hi | ketcd topic produce hello
+  ketcd topic produce orders -f orders.txt -k : -z zstd -H source=import      # lines of KEY:VALUE
+  ketcd topic consume a --from start -e -o json | ketcd topic produce b -i json
+
+Each line is a record. Records with a key go to the same partition as with Java clients (murmur2).")]
+pub struct ProduceArgs {
+    /// Name of the topic
+    #[arg(value_name = "TOPIC")]
+    topic: String,
+    /// Read lines from a file instead of stdin
+    #[arg(short = 'f', long, value_name = "FILE")]
+    file: Option<String>,
+    /// json: lines as `ketcd topic consume -o json` prints them, with key, value, headers and timestamp
+    #[arg(short = 'i', long, value_name = "plain|json", value_enum, hide_possible_values = true, conflicts_with_all = ["key_separator", "key", "null"])]
+    input: Option<RecordFormat>,
+    /// With -i json: write each record to the partition that its line names
+    #[arg(long, requires = "input", conflicts_with = "partition")]
+    keep_partitions: bool,
+    /// Split each line at the first SEP into key and value
+    #[arg(short = 'k', long, value_name = "SEP", conflicts_with = "key", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    key_separator: Option<String>,
+    /// Key of all records
+    #[arg(long, value_name = "KEY")]
+    key: Option<String>,
+    /// Header of all records (repeatable; order and repeated names are kept)
+    #[arg(short = 'H', long = "header", value_name = "KEY=VALUE", value_parser = key_value)]
+    headers: Vec<(String, String)>,
+    /// Write empty keys and values as null
+    #[arg(short = 'Z', long = "null")]
+    null: bool,
+    /// Write to this partition
+    #[arg(long, value_name = "N")]
+    partition: Option<i32>,
+    /// Compression of batches
+    #[arg(short = 'z', long, value_name = "CODEC", default_value = "none", value_parser = codec)]
+    compression: Codec,
+    /// Acknowledgements to wait for: 0, 1 or all
+    #[arg(long, value_name = "ACKS", default_value = "all", hide_possible_values = true, value_parser = acks())]
+    acks: Acks,
+    /// Maximum size of a batch, in bytes before compression
+    #[arg(long, value_name = "BYTES", default_value_t = 256 << 10)]
+    batch_bytes: usize,
+    /// Avoid duplicates after retries, with an idempotent producer
+    #[arg(long)]
+    idempotent: bool,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+/// What was written, as `-o json` prints it.
+#[derive(Debug, Serialize)]
+struct Produced<'a> {
+    topic: &'a str,
+    records: u64,
+    partitions: Vec<Written>,
+}
+
+/// Runs the command.
+pub async fn run(args: ProduceArgs) -> Outcome {
+    let settings = args.settings();
+    let producer = Producer::open(connect(&args.common.connect).await?, &settings).await?;
+    let input = args.open_input()?;
+
+    let size_bytes = read::size_of_file(Path::new(args.file.as_deref().unwrap_or("/dev/stdin")));
+    // No meter while the records are typed on a terminal.
+    let is_watched = std::io::stderr().is_terminal() && !std::io::stdin().is_terminal();
+    let mut meter = Meter::start("produced", args.file.is_some() || is_watched);
+    let mut show =
+        |sent: Sent| meter.show(sent.records, sent.bytes, size_bytes.map(|size| (sent.input_bytes, size)));
+    let written = producer.write_lines(input, args.line_format(), &mut show).await?;
+
+    let produced = Produced {
+        topic: &args.topic,
+        records: written.iter().map(|written| written.records).sum(),
+        partitions: written,
+    };
+    args.common.output.print(&produced, |_| {
+        message!("produced {} to {}", records(&produced.partitions), args.topic);
+        Screen::default()
+    })
+}
+
+impl ProduceArgs {
+    fn settings(&self) -> Settings {
+        Settings {
+            topic: self.topic.clone(),
+            headers: self.headers.clone(),
+            partition: self.partition,
+            keep_partitions: self.keep_partitions,
+            compression: self.compression,
+            acks: self.acks,
+            batch_bytes: self.batch_bytes,
+            idempotent: self.idempotent,
+        }
+    }
+
+    fn open_input(&self) -> Outcome<Box<dyn Read + Send>> {
+        Ok(match self.file.as_deref().map(Path::new) {
+            Some(path) => Box::new(read::open(path).map_err(|error| Error::cannot_read(path, &error))?),
+            None => {
+                if std::io::stdin().is_terminal() {
+                    message!("one record a line; Ctrl-D ends");
+                }
+                Box::new(std::io::stdin())
+            }
+        })
+    }
+
+    fn line_format(&self) -> LineFormat {
+        LineFormat {
+            is_json: self.input == Some(RecordFormat::Json),
+            separator: self.key_separator.clone().map(String::into_bytes),
+            key: self.key.clone().map(String::into_bytes),
+            null: self.null,
+        }
+    }
+}
