@@ -7,9 +7,9 @@ use axum::extract::{ConnectInfo, DefaultBodyLimit, State};
 use axum::http::StatusCode;
 use axum::routing::get;
 use axum::{Json, Router};
+use ketcd_base::{info, warn};
 use serde::Deserialize;
 use serde_json::json;
-use tracing::{info, warn};
 
 use super::sessions::{Attempt, Session};
 use super::visitor::{RecordAccess, Visitor, why_no_login};

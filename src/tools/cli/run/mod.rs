@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use ketcd_base::{info, warn};
+
 use self::dev_security::DevSecurity;
 use super::config::{load_options, refuse};
 use super::prelude::*;
@@ -173,7 +175,7 @@ pub async fn broker(args: BrokerArgs, web_ui: WebUi) -> Outcome {
     let (config, _) = load(&options, args.log_level)?;
     run(config, web_ui, |node| {
         let listeners = node.listeners().iter().map(|bound| format!("{}://{}", bound.name, bound.address));
-        tracing::info!(
+        info!(
             version = env!("CARGO_PKG_VERSION"),
             listeners = listeners.collect::<Vec<_>>().join(","),
             "ready"
@@ -233,10 +235,10 @@ pub fn load(options: &LoadOptions, level: Option<String>) -> Outcome<(Config, Lo
         let place = problem.place.as_ref().map(|origin| origin.place());
         let joined = |lines: &[String]| (!lines.is_empty()).then(|| lines.join("; "));
         let (details, help) = (joined(&problem.details), joined(&problem.help));
-        tracing::warn!(place, details, help, "{}", problem.headline);
+        warn!(place, details, help, "{}", problem.headline);
     }
     for (reason, keys) in config.without_effect() {
-        tracing::info!("these keys have no effect: {} ({reason})", keys.join(", "));
+        info!("these keys have no effect: {} ({reason})", keys.join(", "));
     }
     Ok((config, log))
 }
@@ -253,7 +255,7 @@ async fn run(config: Config, web_ui: WebUi, ready: impl FnOnce(&Node)) -> Outcom
         node = Node::start(config, web_ui(Arc::clone(&started))) => node.map_err(|error| start_error(&error))?,
         // No request was served, so nothing needs an ordered shutdown.
         signal = stop.recv() => {
-            tracing::info!("{signal} during the start: stopped");
+            info!("{signal} during the start: stopped");
             return Ok(());
         }
     };
@@ -264,13 +266,13 @@ async fn run(config: Config, web_ui: WebUi, ready: impl FnOnce(&Node)) -> Outcom
         sys::program::unmap_code();
     });
     let signal = stop.recv().await;
-    tracing::info!("{signal}: stopping");
+    info!("{signal}: stopping");
     tokio::select! {
         () = controlled_shutdown::wait_until_safe_to_stop(&node.broker().elections) => {}
-        signal = stop.recv() => tracing::warn!("{signal} again: stopping without waiting for other brokers"),
+        signal = stop.recv() => warn!("{signal} again: stopping without waiting for other brokers"),
     }
     node.stop().await;
-    tracing::info!("stopped");
+    info!("stopped");
     // The process ends now. Freeing 100,000 topics one by one would take half a second.
     std::mem::forget(started);
     Ok(())

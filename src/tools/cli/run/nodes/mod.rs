@@ -10,6 +10,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use ketcd_base::{info, warn};
 use tokio::signal::unix::SignalKind;
 
 use self::plan::{NodePlan, Plan};
@@ -85,13 +86,13 @@ pub async fn dev(mut args: DevArgs, count: u8) -> Outcome {
             Err(error) => Err(error),
         },
         signal = stop.recv() => {
-            tracing::info!("{signal} during the start: stopped");
+            info!("{signal} during the start: stopped");
             Ok(())
         }
     };
     stop_all(&mut nodes).await;
     store.shutdown().await;
-    tracing::info!("stopped");
+    info!("stopped");
     ended
 }
 
@@ -190,7 +191,7 @@ async fn watch(nodes: &mut Vec<NodeProcess<'_>>, stop: &mut StopSignals) -> Outc
     loop {
         nodes.retain_mut(|node| {
             let Some(ended) = node.child.ended().ok().flatten() else { return true };
-            tracing::warn!(
+            warn!(
                 node = node.plan.id,
                 "node ended with {ended}; start it again with: ketcd broker --config {}",
                 node.plan.file.display()
@@ -200,7 +201,7 @@ async fn watch(nodes: &mut Vec<NodeProcess<'_>>, stop: &mut StopSignals) -> Outc
         tokio::select! {
             _ = child.recv() => {}
             signal = stop.recv() => {
-                tracing::info!("{signal}: stopping {} nodes", nodes.len());
+                info!("{signal}: stopping {} nodes", nodes.len());
                 return Ok(());
             }
         }
@@ -214,7 +215,7 @@ async fn stop_all(nodes: &mut [NodeProcess<'_>]) {
     nodes.iter_mut().for_each(|node| node.child.terminate());
     while nodes.iter_mut().any(|node| matches!(node.child.ended(), Ok(None))) {
         if clock.elapsed() >= until {
-            tracing::warn!("nodes did not stop in {} s and are killed", STOP_TIMEOUT.as_secs());
+            warn!("nodes did not stop in {} s and are killed", STOP_TIMEOUT.as_secs());
             nodes.iter_mut().for_each(|node| node.child.kill());
         }
         tokio::time::sleep(START_POLL).await;
