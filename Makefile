@@ -51,8 +51,12 @@ clean: ## Remove build results, but not installed dependencies
 test-all: test etcd peers ## Run all tests: also with real clients and etcd servers, clusters, and more seeds of the simulation
 	@$(TEST) long
 
-unit: build-needs ## Run the unit tests
+unit: build-needs ## Run the unit tests; CRATE=storage compiles only those of one crate, and ONLY=text runs those with that text in their name
+ifeq ($(CRATE)$(ONLY),)
 	@$(TEST) unit
+else
+	$(CARGO) test --locked $(if $(CRATE),-p ketcd-$(CRATE) -p harness,--lib) -- $(ONLY)
+endif
 
 broker: build-needs ## Send raw frames to a broker in the test process
 	@$(TEST) broker
@@ -105,18 +109,18 @@ fuzz: build-needs ## Run one fuzz target (TARGET=batch; default: all) for FOR=n 
 steps: build-needs ## Kill a broker and the commands after every step that changes something: nothing acknowledged is lost, and a repetition completes
 	@$(SETUP)/strace.sh
 	@KETCD_STEPS=1 $(TEST) crash_points
-	$(CARGO) test --locked --lib -- log::tests
+	@$(MAKE) unit CRATE=storage ONLY=log::tests
 
 torture: build-needs ## Test damaged data directories: a new seed, TIMES=n (40) times as many random cases, and every pair of files
 	@$(NEW_SEED); \
-	KETCD_TORTURE=$${TIMES:-40} $(CARGO) test --locked --release --test integration torture::
+	KETCD_TORTURE=$${TIMES:-40} $(CARGO) test --locked --release -p ketcd --test integration torture::
 
 hostile: build-needs ## Test malicious clients against a broker with 512 MiB, and their effect on a normal client
-	KETCD_TEST_LONG=1 $(CARGO) test --locked --release --test integration -- --nocapture --skip broker:: hostile::
+	KETCD_TEST_LONG=1 $(CARGO) test --locked --release -p ketcd --test integration -- --nocapture --skip broker:: hostile::
 
 browser: build-needs ## Test the page in Chromium with 10,000 topics, and measure its cost; KETCD_BLESS=1 writes the README's picture
 	@$(SETUP)/browser.sh
-	KETCD_TEST_LONG=1 $(CARGO) test --locked --release --test system -- --nocapture browser::
+	KETCD_TEST_LONG=1 $(CARGO) test --locked --release -p ketcd --test system -- --nocapture browser::
 
 groups-long: build-needs peers ## Test groups of real clients with ten times as many kills and rebalances
 	KETCD_TEST_LONG=1 $(CARGO) test --locked --test system -- groups::many groups::broker_crashes
@@ -132,7 +136,7 @@ chaos: build-needs etcd ## Test random faults in that cluster; KETCD_CHAOS_{KILL
 	KETCD_CHAOS_FLIPS=$${KETCD_CHAOS_FLIPS:-30} KETCD_CHAOS_DISKS=$${KETCD_CHAOS_DISKS:-10} \
 	KETCD_CHAOS_NAMES=$${KETCD_CHAOS_NAMES:-5} KETCD_CHAOS_STORE=$${KETCD_CHAOS_STORE:-20} \
 	KETCD_CHAOS_RECORDS=$${KETCD_CHAOS_RECORDS:-1000000} KETCD_CHAOS_BANK=$${KETCD_CHAOS_BANK:-1000000} \
-	$(CARGO) test --release --test system -- --nocapture chaos
+	$(CARGO) test --release -p ketcd --test system -- --nocapture chaos
 
 bank: ## Test 1,000,000 records in transactions with fewer random faults than `make chaos`, and no tiering; the same variables set the amounts
 	@KETCD_CHAOS_KILLS=$${KETCD_CHAOS_KILLS:-15} KETCD_CHAOS_PARTITIONS=$${KETCD_CHAOS_PARTITIONS:-10} \
@@ -156,18 +160,18 @@ instructions: build-needs ## Test with callgrind that a creation costs as much b
 
 sim: build-needs ## Simulate a cluster: SEEDS=n seeds on all cores (from FROM=m), or one with its trace (SEED=x); BUG=.. disables a guard
 	@test=$${SEED:+one_seed_prints_its_trace}; KETCD_SIM_SEEDS=$${SEEDS:-100000} KETCD_SIM_FROM=$${FROM:-0} \
-	KETCD_SIM_SEED=$$SEED KETCD_SIM_BUG=$$BUG $(CARGO) test --release --lib -- --nocapture sim::seeds::$${test:-long::many_seeds}
+	KETCD_SIM_SEED=$$SEED KETCD_SIM_BUG=$$BUG $(CARGO) test --release -p ketcd-service -- --nocapture sim::seeds::$${test:-long::many_seeds}
 
 sim-transactions: build-needs ## Simulate transactions, with the variables of sim
 	@test=$${SEED:+one_seed_prints_its_trace}; KETCD_SIM_SEEDS=$${SEEDS:-100000} KETCD_SIM_FROM=$${FROM:-0} \
-	KETCD_SIM_SEED=$$SEED KETCD_SIM_BUG=$$BUG $(CARGO) test --release --lib -- --nocapture sim::transactions::seeds::$${test:-long::many_seeds}
+	KETCD_SIM_SEED=$$SEED KETCD_SIM_BUG=$$BUG $(CARGO) test --release -p ketcd-service -- --nocapture sim::transactions::seeds::$${test:-long::many_seeds}
 
 sim-tiering: build-needs ## Simulate the leaders of a tiered partition and their bucket, with the variables of sim
 	@test=$${SEED:+one_seed_prints_its_trace}; KETCD_SIM_SEEDS=$${SEEDS:-100000} KETCD_SIM_FROM=$${FROM:-0} \
-	KETCD_SIM_SEED=$$SEED KETCD_SIM_BUG=$$BUG $(CARGO) test --release --lib -- --nocapture sim::tiering::$${test:-long::many_seeds}
+	KETCD_SIM_SEED=$$SEED KETCD_SIM_BUG=$$BUG $(CARGO) test --release -p ketcd-service -- --nocapture sim::tiering::$${test:-long::many_seeds}
 
 sim-bugs: build-needs ## Measure how soon the simulation detects each seeded bug (BUG=.. for one)
-	@KETCD_SIM_FROM=0 KETCD_SIM_BUG=$$BUG $(CARGO) test --release --lib -- --nocapture --test-threads=1 every_seeded_bug_is_found
+	@KETCD_SIM_FROM=0 KETCD_SIM_BUG=$$BUG $(CARGO) test --release -p ketcd-service -- --nocapture --test-threads=1 every_seeded_bug_is_found
 
 ## Other platforms and versions
 
@@ -196,22 +200,22 @@ record-release: build-needs ## Add a released version (COMMIT=commit) to tests/r
 ## Measurements
 
 bench: build-needs ## Run the criterion benchmarks
-	$(CARGO) bench --locked
+	$(CARGO) bench --locked -p ketcd
 
 bench-failover: build-needs etcd ## Measure the gap between acknowledgements at a fault, and the cost of many partitions (three brokers)
-	$(CARGO) bench --locked --bench failover
+	$(CARGO) bench --locked -p ketcd --bench failover
 
 bench-peers: dist ## Measure ketcd and Apache Kafka in turns, and the costs of the machine itself (an hour)
 	@for peer in python kafka; do $(SETUP)/$$peer.sh || exit 1; done
-	KETCD_BENCH_BROKER=$(CURDIR)/target/dist/ketcd $(CARGO) bench --locked --bench peers
+	KETCD_BENCH_BROKER=$(CURDIR)/target/dist/ketcd $(CARGO) bench --locked -p ketcd --bench peers
 
 bench-topics: build-needs etcd ## Measure three brokers with many topics, and Apache Kafka (30 minutes); RUNS="ketcd:100000 kafka:1000" chooses
 	@$(SETUP)/kafka.sh
-	$(CARGO) bench --locked --bench topics -- $(RUNS)
+	$(CARGO) bench --locked -p ketcd --bench topics -- $(RUNS)
 
 bench-tiered: dist ## Measure tiered storage, beside Apache Kafka (25 GB of disk); RUNS="read replica scale=0.1 rounds=1 kafka=0" chooses
 	@for peer in kafka s3; do $(SETUP)/$$peer.sh || exit 1; done
-	KETCD_BENCH_BROKER=$(CURDIR)/target/dist/ketcd $(CARGO) bench --locked --bench tiered -- $(RUNS)
+	KETCD_BENCH_BROKER=$(CURDIR)/target/dist/ketcd $(CARGO) bench --locked -p ketcd --bench tiered -- $(RUNS)
 
 bench-instructions: build-needs ## Count the broker's instructions for a request with callgrind
 	@$(SETUP)/valgrind.sh

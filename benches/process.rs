@@ -1,4 +1,4 @@
-//! Measurements of the real binary as a whole: start, many partitions, memory. `cargo bench --bench process` prints one line per
+//! Measurements of the real binary as a whole: start, many partitions, memory. `cargo bench -p ketcd --bench process` prints one line per
 //! measurement, with the median of [`RUNS`] runs, the minimum and the maximum. Throughput and latency are measured by `ketcd
 //! perf`.
 

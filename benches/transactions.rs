@@ -1,7 +1,7 @@
 //! Transactions over the network, with the real binary: transactions per second, latency of the commit, the broker's CPU, and how long a
-//! coordinator takes to load a million transactional ids. `cargo bench --bench transactions` prints one line per measurement.
+//! coordinator takes to load a million transactional ids. `cargo bench -p ketcd --bench transactions` prints one line per measurement.
 //!
-//! `KETCD_BENCH_BROKER=tests/setup/kafka-node.sh cargo bench --bench transactions` measures Apache Kafka with the same program.
+//! `KETCD_BENCH_BROKER=tests/setup/kafka-node.sh cargo bench -p ketcd --bench transactions` measures Apache Kafka with the same program.
 
 #![allow(clippy::expect_used, clippy::unwrap_used, clippy::indexing_slicing)]
 

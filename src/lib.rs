@@ -4,7 +4,8 @@
 
 pub use ketcd_admin::admin;
 pub use ketcd_base::{client, config, net, protocol, security, sys, telemetry, types};
-pub use ketcd_cluster::{controller, coordinator, embedded_etcd, metadata};
+pub use ketcd_cluster::{controller, embedded_etcd, metadata};
+pub use ketcd_coordination::coordinator;
 pub use ketcd_formats::{migration, resources};
 pub use ketcd_records::{perf, records, schemas};
 pub use ketcd_service::{broker, handlers, node, replication, server};

@@ -1,6 +1,6 @@
 //! Three brokers on this machine: how long nothing is acknowledged when a broker is killed, paused or stopped, or when etcd loses
 //! its leader; how long it takes to create many partitions; and the cost of many idle partitions. Run all measurements with
-//! `cargo bench --bench failover`, or add names to run only some (`nothing`, `kill`, `stop`, `pause`, `etcd`, `librdkafka`,
+//! `cargo bench -p ketcd --bench failover`, or add names to run only some (`nothing`, `kill`, `stop`, `pause`, `etcd`, `librdkafka`,
 //! `java`, `kafka-python`, `create`, `idle`). Each prints one line with the median, the minimum and the maximum.
 //!
 //! A gap is the longest time between two acknowledgements of any one partition, as its producer measures it: failure detection,

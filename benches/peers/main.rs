@@ -2,7 +2,7 @@
 //! Prints a table in markdown and writes it, with every run, to `target/bench-peers`.
 //!
 //! `KETCD_BENCH_ROUNDS` is the number of rounds (5), `KETCD_BENCH_SECONDS` the measured time of each load (3). Names of loads
-//! as arguments select some: `cargo bench --bench peers -- large durable`. `KETCD_BENCH_KAFKA=0` leaves Kafka out.
+//! as arguments select some: `cargo bench -p ketcd --bench peers -- large durable`. `KETCD_BENCH_KAFKA=0` leaves Kafka out.
 //!
 //! CPU time is that of the whole machine without the client's. So it includes kernel threads, which write the records to the disk. The
 //! machine must be idle otherwise; its CPU use without load is the first row.

@@ -7,5 +7,6 @@
 pub mod admin;
 
 use ketcd_base::{client, config, protocol, security, types};
-use ketcd_cluster::{coordinator, metadata};
+use ketcd_cluster::metadata;
+use ketcd_coordination::coordinator;
 use ketcd_service::{broker, handlers};

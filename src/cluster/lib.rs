@@ -1,12 +1,13 @@
-//! The state that ketcd's brokers share: the metadata in etcd, the controller's plan, groups and transactions.
+//! The metadata of a ketcd cluster in etcd, and the controller's plan.
+//!
+//! A release build optimises this crate for size. What each request calls is `#[inline]`, so that the crate of its caller compiles it.
 #![cfg(target_os = "linux")]
 #![deny(unsafe_code)]
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::cast_possible_truncation))]
 
 pub mod controller;
-pub mod coordinator;
 pub mod embedded_etcd;
 pub mod metadata;
 
-use ketcd_base::{config, net, protocol, security, sys, types};
+use ketcd_base::{config, net, security, sys, types};

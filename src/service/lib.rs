@@ -13,6 +13,7 @@ pub mod server;
 mod sim;
 
 use ketcd_base::{client, config, net, protocol, security, sys, telemetry, types};
-use ketcd_cluster::{controller, coordinator, embedded_etcd, metadata};
+use ketcd_cluster::{controller, embedded_etcd, metadata};
+use ketcd_coordination::coordinator;
 use ketcd_formats::{migration, resources};
 use ketcd_storage::{log, tier};

@@ -9,7 +9,8 @@ pub mod web;
 
 use ketcd_admin::admin;
 use ketcd_base::{client, config, net, protocol, security, sys, telemetry, types};
-use ketcd_cluster::{coordinator, embedded_etcd, metadata};
+use ketcd_cluster::{embedded_etcd, metadata};
+use ketcd_coordination::coordinator;
 use ketcd_formats::{migration, resources};
 use ketcd_records::{perf, records, schemas};
 use ketcd_service::{broker, handlers, node, server};

@@ -13,7 +13,7 @@ coverage="-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 -Cllvm-
 coverage="$coverage -Cllvm-args=-sanitizer-coverage-pc-table -Cllvm-args=-sanitizer-coverage-trace-compares"
 # Cargo links the broker too, which nothing runs here and which has no libFuzzer: its symbols may be missing.
 binary=$(RUSTFLAGS="--cfg fuzzing $coverage -Clink-arg=-Wl,--unresolved-symbols=ignore-all" \
-    "${CARGO:-cargo}" test --locked --profile fuzz --target "$host" --test fuzz --no-run --message-format=json-render-diagnostics |
+    "${CARGO:-cargo}" test --locked --profile fuzz --target "$host" -p ketcd --test fuzz --no-run --message-format=json-render-diagnostics |
     sed -n 's/.*"executable":"\([^"]*\/fuzz-[^"]*\)".*/\1/p')
 
 for target in "$@"; do

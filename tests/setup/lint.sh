@@ -8,11 +8,16 @@ cargo=${CARGO:-cargo}
 "$cargo" fmt --all --check
 
 # The compiler finds the unused dependencies of a library (`unused_crate_dependencies`), but not those of its tests.
-crates=$("$cargo" tree --locked --edges dev --depth 1 --prefix none --package ketcd | awk '$1 != "ketcd" { print $1 }')
-for crate in $crates; do
-    grep -rqE --include='*.rs' "^ *(pub )?use ${crate//-/_}(::| as |;)" src tests benches ||
-        { echo "the dev-dependency $crate is imported nowhere" >&2; exit 1; }
-done
+check_dev_dependencies() {
+    local package=$1 crates crate
+    shift
+    crates=$("$cargo" tree --locked --edges dev --depth 1 --prefix none --package "$package" | awk '$1 !~ /^ketcd/ { print $1 }')
+    for crate in $crates; do
+        grep -rqE --include='*.rs' "\b${crate//-/_}::" "$@" || { echo "$package does not use its dev-dependency $crate" >&2; exit 1; }
+    done
+}
+check_dev_dependencies ketcd tests benches
+for folder in src/*/; do check_dev_dependencies "ketcd-$(basename "$folder")" "$folder"; done
 
 # A build directory of its own lets this run beside the tests.
 clippy() { "$cargo" clippy --locked --target-dir "${CARGO_TARGET_DIR:-target}/lint" --workspace "$@" -- -D warnings; }

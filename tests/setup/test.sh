@@ -12,7 +12,7 @@ cd "$repository" || exit
 # The tests that `make test` leaves out, as `PROGRAM NAME`: those of the program `system`, and those in a module of one of these names.
 long='^system |::(long|etcd_3_4|etcd_3_7)::'
 # These sets take longest, so they start first.
-first=(clients cluster process sim unit crash_points)
+first=(clients cluster process sim unit-storage unit-coordination crash_points)
 # Most tests wait, so more of them run than there are cores. Those that need the processor queue for it (`Weight` of the harness).
 sets_at_once=$(($(nproc) + 1))
 tests_at_once=6
@@ -43,10 +43,12 @@ choose() {
     "$program" --list | awk -v program="$program" -v name="${name%-*}" -v wanted=" $* " -v long="$long" -v reports="$reports" '
         sub(/: test$/, "") {
             split($0, path, "::")
-            if (name == "ketcd") set = path[2] == "sim" ? "sim" : "unit"
+            if (name ~ /^ketcd_/) set = path[1] == "sim" ? "sim" : "unit"
             else set = name == "integration" || name == "system" ? path[1] : name
             kind = (name " " $0) ~ long ? "long" : "short"
             if (!index(wanted, " " set " ") && !index(wanted, " " kind " ")) next
+            # The unit tests of each crate are a program of their own.
+            if (set == "unit") set = "unit-" substr(name, length("ketcd_") + 1)
             file = reports "/" set ".tests"
             if (!seen[set]++) print program >file
             print >file
@@ -78,7 +80,7 @@ print_failures() {
     for set in "$@"; do
         program=$(basename "$(head -n 1 "$reports/$set.tests")")
         program=${program%-*}
-        [ "$program" = ketcd ] && program=--lib || program="--test $program"
+        [[ $program = ketcd_* ]] && program="-p ${program/_/-} -p harness" || program="--test $program"
         printf '\n=== %s\n' "$set"
         grep -v '^test .* \.\.\. ok <\|has been running for over' "$reports/$set.log" || true
         awk -v command="${variables}cargo test $program -- --exact" -v set="${variables}tests/setup/test.sh $set" '
@@ -93,7 +95,7 @@ programs=$(build "$1")
 printf 'built in %d s\n' $SECONDS
 while read -r program; do choose "$program" "$@"; done <<<"$programs"
 for set in "$@"; do
-    [[ $set = short || $set = long || -f $reports/$set.tests ]] || die "no set of tests is called $set: see tests/README.md"
+    [[ $set = short || $set = long || $set = unit || -f $reports/$set.tests ]] || die "no set of tests is called $set: see tests/README.md"
 done
 
 mapfile -t sets < <({ printf '%s\n' "${first[@]}"; basename -s .tests "$reports"/*.tests; } | awk '!seen[$0]++')

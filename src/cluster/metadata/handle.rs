@@ -62,6 +62,7 @@ impl Drop for Task {
 
 impl Metadata {
     /// The newest image. Lock-free.
+    #[inline]
     pub fn image(&self) -> Arc<ClusterImage> {
         self.0.context.cell.image()
     }
@@ -76,6 +77,7 @@ impl Metadata {
     }
 
     /// Whether other brokers may treat this broker as dead. Reads two atomics and the clock.
+    #[inline]
     pub fn is_fenced(&self) -> bool {
         self.0.context.session.is_fenced()
     }
@@ -86,6 +88,7 @@ impl Metadata {
     }
 
     /// This broker's id.
+    #[inline]
     pub fn broker_id(&self) -> BrokerId {
         self.0.context.session.broker().unwrap_or(BrokerId(-1))
     }

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
+
 use super::current::Current;
 use super::owners::{Edits, Owners, stored};
 use super::plan::{Change, Plan, Step};
@@ -144,29 +146,39 @@ async fn keep_newly_listed(
 }
 
 /// Sends the changes of one request. Returns the ids of new topics.
-async fn send(peer: &mut BrokerConn, changes: &mut [Change], owner: &str) -> Result<Vec<String>, AdminError> {
-    keep_newly_listed(peer, changes, owner).await?;
-    let Some(first) = changes.iter_mut().find(|change| change.error.is_none()) else { return Ok(Vec::new()) };
-    match first.step.clone() {
-        Step::CreateTopic(..) => return create_topics(peer, changes, false).await,
-        Step::Partitions(topic, total) => topics::extend(peer, &topic, total, false).await?,
-        Step::Replicas { topic, partitions, replicas } => {
-            first.error = set_replicas(peer, &topic, partitions, replicas).await?.err();
-        }
-        Step::Config(resource, _) => configs::alter(peer, &resource, config_values(changes)).await?,
-        Step::DeleteTopic(_, id) => {
-            for result in topics::delete(peer, &[], &[id]).await?.responses {
-                peer.check("the topic was not deleted", result.error_code, &result.error_message)?;
+fn send<'a>(
+    peer: &'a mut BrokerConn,
+    changes: &'a mut [Change],
+    owner: &'a str,
+) -> BoxFuture<'a, Result<Vec<String>, AdminError>> {
+    Box::pin(async move {
+        keep_newly_listed(peer, changes, owner).await?;
+        let Some(first) = changes.iter_mut().find(|change| change.error.is_none()) else {
+            return Ok(Vec::new());
+        };
+        match first.step.clone() {
+            Step::CreateTopic(..) => return create_topics(peer, changes, false).await,
+            Step::Partitions(topic, total) => topics::extend(peer, &topic, total, false).await?,
+            Step::Replicas { topic, partitions, replicas } => {
+                first.error = set_replicas(peer, &topic, partitions, replicas).await?.err();
             }
+            Step::Config(resource, _) => configs::alter(peer, &resource, config_values(changes)).await?,
+            Step::DeleteTopic(_, id) => {
+                for result in topics::delete(peer, &[], &[id]).await?.responses {
+                    peer.check("the topic was not deleted", result.error_code, &result.error_message)?;
+                }
+            }
+            Step::Password(user, password) => users::set_password(peer, &user, password.reveal()).await?,
+            Step::DeleteUser(user, hashes) => users::delete(peer, &user, &hashes).await?,
+            Step::CreateAcl(acl) => acls::create(peer, &acl).await?,
+            Step::DeleteAcl(acl) => acls::delete(peer, &acl).await?,
+            Step::Quota(entity, name, value) => {
+                quotas::alter(peer, &entity, &[(&name, value)], false).await?
+            }
+            Step::None => {}
         }
-        Step::Password(user, password) => users::set_password(peer, &user, password.reveal()).await?,
-        Step::DeleteUser(user, hashes) => users::delete(peer, &user, &hashes).await?,
-        Step::CreateAcl(acl) => acls::create(peer, &acl).await?,
-        Step::DeleteAcl(acl) => acls::delete(peer, &acl).await?,
-        Step::Quota(entity, name, value) => quotas::alter(peer, &entity, &[(&name, value)], false).await?,
-        Step::None => {}
-    }
-    Ok(Vec::new())
+        Ok(Vec::new())
+    })
 }
 
 async fn create_topics(

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::future::BoxFuture;
+
 use super::{Configs, Desired};
 use crate::client::BrokerConn;
 use crate::client::admin::configs::{self, ConfigValue, Resource};
@@ -71,43 +73,51 @@ pub struct CurrentTopic {
 
 impl Current {
     /// What can differ from `wanted`; `None`: everything.
-    pub async fn read(peer: &mut BrokerConn, wanted: Option<&Desired>) -> Result<Self, AdminError> {
-        let needs = |has: fn(&Desired) -> bool| wanted.is_none_or(has);
-        let mut present = Self::layout(peer).await?;
-        let names = present
-            .topics
-            .keys()
-            .filter(|name| wanted.is_none_or(|wanted| wanted.topics.contains_key(*name)));
-        let resources: Vec<_> = names.cloned().map(Resource::Topic).collect();
-        for (name, values) in configs::describe(peer, &resources, None).await? {
-            let Some(topic) = present.topics.get_mut(&name) else { continue };
-            topic.min_in_sync = configs::number(&values, MIN_IN_SYNC);
-            topic.configs = own_values(&Resource::Topic(name), ConfigSource::Topic, values);
-        }
-        // What a user has beyond its document is worth a note, but not a failure.
-        let has_users = needs(|wanted| !wanted.described_users.is_empty() || !wanted.paused_users.is_empty());
-        let is_needed = needs(|wanted| !wanted.users.is_empty());
-        if is_needed || has_users {
-            present.users = unless_refused(users::list(peer).await, is_needed)?;
-        }
-        let is_needed = needs(|wanted| !wanted.acls.is_empty() || !wanted.principals.is_empty());
-        if is_needed || has_users {
-            match acls::list(peer, &acls::Filter::default()).await {
-                Err(error) if error.is(ErrorCode::SecurityDisabled) => present.lacks_authorizer = true,
-                rules => present.acls = unless_refused(rules, is_needed)?.into_iter().collect(),
+    pub fn read<'a>(
+        peer: &'a mut BrokerConn,
+        wanted: Option<&'a Desired>,
+    ) -> BoxFuture<'a, Result<Self, AdminError>> {
+        Box::pin(async move {
+            let needs = |has: fn(&Desired) -> bool| wanted.is_none_or(has);
+            let mut present = Self::layout(peer).await?;
+            let names = present
+                .topics
+                .keys()
+                .filter(|name| wanted.is_none_or(|wanted| wanted.topics.contains_key(*name)));
+            let resources: Vec<_> = names.cloned().map(Resource::Topic).collect();
+            for (name, values) in configs::describe(peer, &resources, None).await? {
+                let Some(topic) = present.topics.get_mut(&name) else { continue };
+                topic.min_in_sync = configs::number(&values, MIN_IN_SYNC);
+                topic.configs = own_values(&Resource::Topic(name), ConfigSource::Topic, values);
             }
-        }
-        let is_needed = needs(|wanted| !wanted.quotas.is_empty());
-        if is_needed || has_users {
-            present.quotas = unless_refused(quotas::list(peer, &QuotaEntity::default()).await, is_needed)?;
-        }
-        if needs(|wanted| !wanted.broker_configs.is_empty()) {
-            let values = configs::describe_one(peer, &Resource::AllBrokers, None).await?;
-            let hidden = values.iter().filter(|one| one.is_hidden && one.source == ConfigSource::AllBrokers);
-            present.hidden_configs = hidden.map(|one| one.key.clone()).collect();
-            present.broker_configs = own_values(&Resource::AllBrokers, ConfigSource::AllBrokers, values);
-        }
-        Ok(present)
+            // What a user has beyond its document is worth a note, but not a failure.
+            let has_users =
+                needs(|wanted| !wanted.described_users.is_empty() || !wanted.paused_users.is_empty());
+            let is_needed = needs(|wanted| !wanted.users.is_empty());
+            if is_needed || has_users {
+                present.users = unless_refused(users::list(peer).await, is_needed)?;
+            }
+            let is_needed = needs(|wanted| !wanted.acls.is_empty() || !wanted.principals.is_empty());
+            if is_needed || has_users {
+                match acls::list(peer, &acls::Filter::default()).await {
+                    Err(error) if error.is(ErrorCode::SecurityDisabled) => present.lacks_authorizer = true,
+                    rules => present.acls = unless_refused(rules, is_needed)?.into_iter().collect(),
+                }
+            }
+            let is_needed = needs(|wanted| !wanted.quotas.is_empty());
+            if is_needed || has_users {
+                present.quotas =
+                    unless_refused(quotas::list(peer, &QuotaEntity::default()).await, is_needed)?;
+            }
+            if needs(|wanted| !wanted.broker_configs.is_empty()) {
+                let values = configs::describe_one(peer, &Resource::AllBrokers, None).await?;
+                let hidden =
+                    values.iter().filter(|one| one.is_hidden && one.source == ConfigSource::AllBrokers);
+                present.hidden_configs = hidden.map(|one| one.key.clone()).collect();
+                present.broker_configs = own_values(&Resource::AllBrokers, ConfigSource::AllBrokers, values);
+            }
+            Ok(present)
+        })
     }
 
     /// Only the brokers, and the topics without their configuration.

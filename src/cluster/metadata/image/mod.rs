@@ -96,6 +96,7 @@ pub struct TopicImage {
 }
 
 impl TopicImage {
+    #[inline]
     pub fn partition(&self, index: i32) -> Option<&Arc<PartitionImage>> {
         self.partitions.get(usize::try_from(index).ok()?)
     }
@@ -150,20 +151,24 @@ impl ClusterImage {
     }
 
     /// Whether there are client quotas. Each request asks this.
+    #[inline]
     pub fn has_quotas(&self) -> bool {
         self.configs.get_max().is_some_and(|(entity, _)| matches!(entity, ConfigEntity::Quota(_)))
     }
 
+    #[inline]
     pub fn quota(&self, entity: &QuotaEntity, quota: Quota) -> Option<f64> {
         let quotas = self.configs.get(&ConfigEntity::Quota(entity.clone()))?;
         quotas.get(quota.name())?.parse().ok().filter(|per_second| *per_second > 0.0)
     }
 
     /// The topic of that name, unless it does not exist or is being deleted.
+    #[inline]
     pub fn topic(&self, name: &str) -> Option<&Arc<TopicImage>> {
         self.topics.get(self.topic_names.get(name)?)
     }
 
+    #[inline]
     pub fn partition(&self, topic: TopicId, index: i32) -> Option<&Arc<PartitionImage>> {
         self.topics.get(&topic)?.partition(index)
     }
@@ -180,6 +185,7 @@ impl ClusterImage {
     }
 
     /// The topic with that id, unless it does not exist or is being deleted.
+    #[inline]
     pub fn topic_by_id(&self, id: TopicId) -> Option<&Arc<TopicImage>> {
         self.topics.get(&id).filter(|topic| !topic.deleting)
     }
@@ -269,6 +275,7 @@ impl ClusterImage {
     }
 
     /// Whether the broker is still registered with this broker epoch.
+    #[inline]
     pub fn is_registered(&self, entry: ReplicaEntry) -> bool {
         self.brokers.get(&entry.id).is_some_and(|live| live.epoch == entry.epoch)
     }
@@ -309,6 +316,7 @@ impl ClusterImage {
     }
 
     /// The configuration of a single group, if it has any.
+    #[inline]
     pub fn group_config(&self, group: &str) -> Option<&BTreeMap<String, String>> {
         if self.configs.is_empty() {
             return None;
@@ -317,6 +325,7 @@ impl ClusterImage {
     }
 
     /// The dynamic configuration of `entity`, if it has any.
+    #[inline]
     pub fn config(&self, entity: &ConfigEntity) -> Option<&Arc<BTreeMap<String, String>>> {
         self.configs.get(entity)
     }

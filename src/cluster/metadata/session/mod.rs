@@ -127,6 +127,7 @@ impl Session {
     }
 
     /// Whether the deadline has passed, the registration is gone, or the state of etcd was refused. Reads only atomics.
+    #[inline]
     pub fn is_fenced(&self) -> bool {
         self.remaining().is_zero() || self.is_lost() || self.is_refused()
     }

@@ -27,6 +27,7 @@ pub struct ImageCell {
 }
 
 impl ImageCell {
+    #[inline]
     pub fn image(&self) -> Arc<ClusterImage> {
         self.current.load_full()
     }

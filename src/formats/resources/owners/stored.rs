@@ -9,6 +9,8 @@
 
 use std::collections::BTreeSet;
 
+use futures_util::future::BoxFuture;
+
 use super::{Claim, Edits, Owners, identities, listings};
 use crate::client::BrokerConn;
 use crate::client::admin::AdminError;
@@ -72,24 +74,26 @@ impl Owners {
 }
 
 /// The claims of all owners.
-pub async fn read(
-    peer: &mut BrokerConn,
-    owner: &str,
-    wanted: &Desired,
-    present: &Current,
-) -> Result<Owners, AdminError> {
-    let all = configs::describe_one(peer, &Resource::Applied(OBJECT.to_owned()), None).await?;
-    if !all.iter().any(|entry| entry.key == COMPLETE) {
-        // A broker of an earlier version returns only the resources that are named.
-        let subjects: BTreeSet<String> =
-            listings(wanted, present).into_keys().chain(identities(present).into_keys()).collect();
-        let names = subjects.iter().map(|subject| name_of(subject)).chain([owner.to_owned()]);
-        return read_named(peer, names.collect()).await;
-    }
-    Ok(Owners::from_entries(all.into_iter().filter_map(|entry| {
-        let (name, key) = serde_json::from_str(&entry.key).ok()?;
-        Some((name, key, entry.value?))
-    })))
+pub fn read<'a>(
+    peer: &'a mut BrokerConn,
+    owner: &'a str,
+    wanted: &'a Desired,
+    present: &'a Current,
+) -> BoxFuture<'a, Result<Owners, AdminError>> {
+    Box::pin(async move {
+        let all = configs::describe_one(peer, &Resource::Applied(OBJECT.to_owned()), None).await?;
+        if !all.iter().any(|entry| entry.key == COMPLETE) {
+            // A broker of an earlier version returns only the resources that are named.
+            let subjects: BTreeSet<String> =
+                listings(wanted, present).into_keys().chain(identities(present).into_keys()).collect();
+            let names = subjects.iter().map(|subject| name_of(subject)).chain([owner.to_owned()]);
+            return read_named(peer, names.collect()).await;
+        }
+        Ok(Owners::from_entries(all.into_iter().filter_map(|entry| {
+            let (name, key) = serde_json::from_str(&entry.key).ok()?;
+            Some((name, key, entry.value?))
+        })))
+    })
 }
 
 /// The claims on one object.
@@ -106,24 +110,31 @@ async fn read_named(peer: &mut BrokerConn, names: Vec<String>) -> Result<Owners,
 }
 
 /// Moves the lists of earlier versions to the objects.
-pub async fn take_over_earlier_lists(peer: &mut BrokerConn, owners: &Owners) -> Result<(), AdminError> {
-    for (owner, subjects) in &owners.earlier_lists {
-        let claims = subjects.iter().map(|subject| {
-            (subject.clone(), [(owner.clone(), owners.claim(subject, owner).cloned())].into())
-        });
-        // ORDER: a list goes when its claims are stored, and before one of them changes. So a run that ends here loses and revives nothing.
-        write(peer, &claims.collect()).await?;
-        let removals = subjects.iter().map(|subject| (subject.as_str(), None));
-        configs::alter(peer, &Resource::Applied(owner.clone()), removals).await?;
-    }
-    Ok(())
+pub fn take_over_earlier_lists<'a>(
+    peer: &'a mut BrokerConn,
+    owners: &'a Owners,
+) -> BoxFuture<'a, Result<(), AdminError>> {
+    Box::pin(async move {
+        for (owner, subjects) in &owners.earlier_lists {
+            let claims = subjects.iter().map(|subject| {
+                (subject.clone(), [(owner.clone(), owners.claim(subject, owner).cloned())].into())
+            });
+            // ORDER: a list goes when its claims are stored, and before one of them changes. So a run that ends here loses and revives nothing.
+            write(peer, &claims.collect()).await?;
+            let removals = subjects.iter().map(|subject| (subject.as_str(), None));
+            configs::alter(peer, &Resource::Applied(owner.clone()), removals).await?;
+        }
+        Ok(())
+    })
 }
 
 /// Stores the edits of each object together.
-pub async fn write(peer: &mut BrokerConn, edits: &Edits) -> Result<(), AdminError> {
-    let changes = edits.iter().map(|(subject, claims)| {
-        let values = claims.iter().map(|(owner, claim)| (owner.clone(), claim.as_ref().map(text_of)));
-        (Resource::Applied(name_of(subject)), values.collect())
-    });
-    configs::alter_many(peer, &changes.collect::<Vec<_>>()).await
+pub fn write<'a>(peer: &'a mut BrokerConn, edits: &'a Edits) -> BoxFuture<'a, Result<(), AdminError>> {
+    Box::pin(async move {
+        let changes = edits.iter().map(|(subject, claims)| {
+            let values = claims.iter().map(|(owner, claim)| (owner.clone(), claim.as_ref().map(text_of)));
+            (Resource::Applied(name_of(subject)), values.collect())
+        });
+        configs::alter_many(peer, &changes.collect::<Vec<_>>()).await
+    })
 }

@@ -24,7 +24,7 @@ use std::path::PathBuf;
 use self::world::World;
 
 fn files() -> Vec<PathBuf> {
-    let root = support::repository("src/cluster/coordinator/group/tests/transcripts");
+    let root = support::repository("src/coordination/coordinator/group/tests/transcripts");
     let mut files = Vec::new();
     for folder in std::fs::read_dir(root).unwrap() {
         let folder = folder.unwrap().path();
