@@ -25,4 +25,6 @@ clippy --lib --bins --tests --bench '*'
 # `--tests` leaves out a program that `cargo test` does not run, and overrides `--test`.
 clippy --test manual
 
-RUSTDOCFLAGS="-D warnings" "$cargo" doc --locked --target-dir "${CARGO_TARGET_DIR:-target}/lint" --lib --no-deps --document-private-items
+# With the whole workspace, the dependencies have the features with which clippy has checked them.
+RUSTDOCFLAGS="-D warnings" "$cargo" doc --locked --target-dir "${CARGO_TARGET_DIR:-target}/lint" --workspace --lib --no-deps --keep-going \
+    --document-private-items

@@ -86,7 +86,9 @@ fn bugs_not_tested(sources: &[Source]) -> Vec<String> {
     let under = |folder: &'static str| {
         with_bugs.iter().copied().filter(move |source| source.path.starts_with(folder))
     };
-    let is_product = |source: &&Source| !source.is_test_file && !source.path.contains("/tests/");
+    let is_product = |source: &&Source| {
+        !source.is_test_file && !["/tests/", "/sim/"].iter().any(|folder| source.path.contains(folder))
+    };
     let guarded: BTreeSet<&str> = under("src/").flat_map(guarded_bugs).collect();
     let mut broken = Vec::new();
     for bug in variants(sources, MUTATIONS) {

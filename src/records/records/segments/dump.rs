@@ -1,6 +1,5 @@
 //! Prints the batches and records of a segment, or the entries of an index.
 
-use std::io::Write as _;
 use std::path::Path;
 
 use super::base_offset;
