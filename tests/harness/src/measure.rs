@@ -14,7 +14,7 @@ pub fn program() -> OsString {
     std::env::var_os("KETCD_BENCH_BROKER").unwrap_or_else(|| program::path().into())
 }
 
-/// Starts `dev` of [`program`]. `KETCD_BENCH_ARGS` are further arguments, for example `--set group.initial.rebalance.delay.ms=3000`.
+/// Starts `dev` of [`program()`]. `KETCD_BENCH_ARGS` are further arguments, for example `--set group.initial.rebalance.delay.ms=3000`.
 pub fn start_broker(data: &Path, arguments: &[&str]) -> Broker {
     let more = std::env::var("KETCD_BENCH_ARGS").unwrap_or_default();
     let arguments =

@@ -39,7 +39,7 @@ impl<T, E: Display> Outcome for Result<T, E> {
     }
 }
 
-/// Calls `look` until its [`Outcome`] is good, and returns its value.
+/// Calls `look` until its `Outcome` is good, and returns its value.
 pub async fn eventually<O: Outcome>(what: &str, mut look: impl AsyncFnMut() -> O) -> O::Value {
     let wait = Wait::until(what);
     loop {
