@@ -69,3 +69,17 @@ fn broker_serves_although_it_logs_only_errors() {
     assert_eq!(code, 0, "{output}");
     assert!(node.ended().is_none() && node.stop().success());
 }
+
+#[test]
+fn filters_and_lines_name_a_module_by_its_path_in_the_library() {
+    let data = harness::directory();
+    let filter = "off,ketcd::log=debug,ketcd::metadata=info";
+    let mut node = Broker::dev(data.path(), &["--log-level", filter, "--set", "log.format=logfmt"]).started();
+    node.run(&["topic", "create", "orders"]).ok();
+    node.wait_for_line(0, "target=ketcd::log::");
+    node.wait_for_line(0, "target=ketcd::metadata::");
+    node.stop();
+
+    let chosen = node.lines_with(0, "target=ketcd::log::") + node.lines_with(0, "target=ketcd::metadata::");
+    assert_eq!(node.lines_with(0, " target="), chosen, "{}", node.output());
+}

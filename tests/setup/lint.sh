@@ -17,7 +17,10 @@ check_dev_dependencies() {
     done
 }
 check_dev_dependencies ketcd tests benches
-for folder in src/*/; do check_dev_dependencies "ketcd-$(basename "$folder")" "$folder"; done
+for manifest in src/*/Cargo.toml; do
+    folder=$(dirname "$manifest")
+    check_dev_dependencies "ketcd-${folder#src/}" "$folder"
+done
 
 # A build directory of its own lets this run beside the tests.
 clippy() { "$cargo" clippy --locked --target-dir "${CARGO_TARGET_DIR:-target}/lint" --workspace "$@" -- -D warnings; }

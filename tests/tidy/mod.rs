@@ -81,6 +81,11 @@ const ACCESS_RULES: &[AccessRule] = &[
         owners: &["telemetry/", "log_macros.rs"],
         instead: "log with the macros of ketcd_base, whose targets begin with ketcd::",
     },
+    AccessRule {
+        names: &["tokio::spawn", "tokio::task::spawn", "tokio::task::spawn_blocking"],
+        owners: &["types/task.rs"],
+        instead: "use types::task, with which tokio's code is compiled once",
+    },
     AccessRule { names: &["reqwest"], owners: &["security/http.rs"], instead: "use security::http" },
     AccessRule { names: &["memmap2"], owners: &["sys/"], instead: "map through sys" },
     AccessRule {
@@ -433,6 +438,7 @@ fn access_check_finds_every_restricted_name() {
         "use kafka_protocol::{messages::FetchRequest, protocol::Decodable};",
         "use memmap2::Mmap;",
         "use tracing::info;",
+        "fn f() { tokio::spawn(g()); }",
         "use std::fs;",
         "use std::{fs, io};",
         "use std::{\n    io,\n    fs::File,\n};",

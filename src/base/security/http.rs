@@ -9,11 +9,12 @@ use std::time::Duration;
 
 use hyper::Uri;
 use iri_string::types::{UriAbsoluteStr, UriReferenceStr};
-use reqwest::header::{ACCEPT, LOCATION};
+use reqwest::header::{ACCEPT, AUTHORIZATION, LOCATION};
 use reqwest::redirect::Policy;
 use reqwest::{Client, Response, StatusCode, Url};
 use rustls::ClientConfig;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use futures_util::future::BoxFuture;
 
 use crate::net;
@@ -52,7 +53,11 @@ impl FetchError {
 
     /// The innermost cause of an error of the client, whose own text only names the step that failed.
     fn of_client(error: &reqwest::Error, ca_setting: &str) -> Self {
+        let is_connecting = error.is_connect();
         let error = innermost(error);
+        let kind = error.downcast_ref().map(io::Error::kind);
+        // Only a TLS handshake reads before the connection counts as made.
+        let is_reset_in_handshake = is_connecting && kind == Some(io::ErrorKind::ConnectionReset);
         match error.downcast_ref() {
             Some(rustls::Error::InvalidCertificate(
                 rustls::CertificateError::NotValidForName
@@ -61,8 +66,8 @@ impl FetchError {
             Some(rustls::Error::InvalidCertificate(_)) => {
                 Self::Permanent(format!("{error}; {ca_setting} names a private CA"))
             }
-            Some(_) => Self::Temporary(format!("no TLS connection: {error}")),
-            None => Self::temporary(error),
+            None if !is_reset_in_handshake => Self::temporary(error),
+            _ => Self::Temporary(format!("no TLS connection: {error}")),
         }
     }
 
@@ -128,8 +133,8 @@ impl HttpClient {
         let target = without_login(url)?;
         let mut request = self.client_for(url).await?.get(target).header(ACCEPT, "application/json, */*");
         if let Some(login) = login {
-            let (user, password) = login.reveal().split_once(':').unwrap_or((login.reveal(), ""));
-            request = request.basic_auth(user, Some(password));
+            request =
+                request.header(AUTHORIZATION, format!("Basic {}", BASE64_STANDARD.encode(login.reveal())));
         }
 
         let response =
@@ -227,7 +232,44 @@ fn redirected(from: &Uri, location: &str) -> Result<Uri, String> {
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpListener;
+
     use super::*;
+
+    #[tokio::test]
+    async fn only_the_configured_login_is_sent_and_as_it_is_written() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://other:login@{}/keys", listener.local_addr().unwrap());
+        let client = HttpClient { login: Some("token".to_owned().into()), ..HttpClient::default() };
+        let serve = async {
+            let (mut socket, _) = listener.accept().await.unwrap();
+            let mut head = String::new();
+            while !head.ends_with("\r\n\r\n") {
+                head.push(socket.read_u8().await.unwrap().into());
+            }
+            socket.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{}").await.unwrap();
+            head
+        };
+
+        let (content, head) = support::in_time(async { tokio::join!(client.get(&url), serve) }).await;
+        assert_eq!(content.unwrap(), b"{}");
+        let logins: Vec<_> = head.lines().filter(|line| line.starts_with("authorization:")).collect();
+        assert_eq!(logins, ["authorization: Basic dG9rZW4="]);
+    }
+
+    #[tokio::test]
+    async fn reset_during_the_handshake_is_called_a_failure_of_tls() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("https://{}/keys", listener.local_addr().unwrap());
+        let client = HttpClient::default();
+        // A socket that is closed with unread bytes sends a reset.
+        let reset = async { listener.accept().await.unwrap().0.read_u8().await.unwrap() };
+
+        let (content, _) = support::in_time(async { tokio::join!(client.get(&url), reset) }).await;
+        let error = content.unwrap_err().to_string();
+        assert!(error.starts_with("no TLS connection: "), "{error}");
+    }
 
     #[tokio::test]
     async fn byte_order_mark_of_a_file_is_removed() {

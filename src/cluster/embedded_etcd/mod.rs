@@ -39,7 +39,6 @@ use futures_util::future::BoxFuture;
 use ketcd_base::{error, warn};
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, mpsc};
-use tokio::task::{JoinHandle, spawn_blocking};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 use tonic::transport::Server;
@@ -49,7 +48,7 @@ pub use file::FileError;
 pub use store::Retention;
 
 use crate::security::Secret;
-use crate::types::Clock;
+use crate::types::{Clock, task};
 use service::{AuthServer, CheckToken, Login, Service};
 use writer::Writer;
 
@@ -139,7 +138,7 @@ pub struct EmbeddedEtcd {
     closing: DropGuard,
     tasks: TaskTracker,
     /// The writer.
-    closed: JoinHandle<()>,
+    closed: task::Output<()>,
 }
 
 impl EmbeddedEtcd {
@@ -157,9 +156,10 @@ impl EmbeddedEtcd {
 
             let (commands, requests) = mpsc::channel(writer::QUEUE);
             let writer_clock = clock.clone();
-            let opened = spawn_blocking(move || Writer::open(path, writer_clock, fsync, retention)).await;
+            let opened =
+                task::spawn_blocking(move || Writer::open(path, writer_clock, fsync, retention)).await;
             let (writer, identity, state) = opened.map_err(|_| StartError::Died)??;
-            let closed = spawn_blocking(move || writer.run(requests));
+            let closed = task::spawn_blocking(move || writer.run(requests));
 
             let closing = CancellationToken::new();
             let tasks = TaskTracker::new();
@@ -176,8 +176,8 @@ impl EmbeddedEtcd {
                 tasks: tasks.clone(),
                 endpoint: Arc::clone(&endpoint),
             };
-            tasks.spawn(expiry::run(service.clone()));
-            tasks.spawn(serve(listener, service, closing.clone()));
+            task::spawn_tracked(&tasks, expiry::run(service.clone()));
+            task::spawn_tracked(&tasks, serve(listener, service, closing.clone()));
             Ok(Self { address, endpoint, closing: closing.drop_guard(), tasks, closed })
         })
     }

@@ -16,6 +16,7 @@ use crate::admin::prelude::*;
 use crate::broker::Broker;
 use crate::client::WEB_UI_CLIENT_ID;
 use crate::handlers::dispatch::in_process;
+use crate::types::task;
 
 /// The most requests that are served concurrently. Others wait.
 const CONCURRENT_MAX: usize = 4;
@@ -70,7 +71,7 @@ impl Clusters {
             };
             runtime.block_on(abandoned.run_until_cancelled(work))
         };
-        let answer = tokio::task::spawn_blocking(work).await.ok().flatten();
+        let answer = task::spawn_blocking(work).await.ok().flatten();
         answer.unwrap_or_else(|| {
             Err(Error::new(ErrorKind::Internal, "this is a bug in ketcd: see the broker's log"))
         })
@@ -82,7 +83,7 @@ impl Clusters {
             return Ok(idle);
         }
         let (clusters, until) = (Arc::clone(self), tokio::time::Instant::now() + LIFETIME);
-        tokio::spawn(async move {
+        task::spawn(async move {
             tokio::time::sleep_until(until).await;
             clusters.idle.lock().retain(|(_, end)| *end > until);
         });

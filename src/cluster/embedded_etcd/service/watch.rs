@@ -15,6 +15,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::super::key_range::{is_empty, key_range};
 use super::super::watcher::{Due, Watcher};
 use super::{ResponseStream, RpcResult, Service};
+use crate::types::task;
 
 /// Maximum number of queued messages per stream.
 const QUEUE: usize = 16;
@@ -33,7 +34,7 @@ impl PbWatchService for Service {
     async fn watch(&self, request: Request<Streaming<PbWatchRequest>>) -> RpcResult<Self::WatchStream> {
         let (responses, queue) = mpsc::channel(QUEUE);
         let stream = WatchStream { shared: self.clone(), watchers: BTreeMap::new(), next_id: 0, responses };
-        self.tasks.spawn(stream.run(request.into_inner()));
+        task::spawn_tracked(&self.tasks, stream.run(request.into_inner()));
         Ok(Response::new(Box::pin(ReceiverStream::new(queue))))
     }
 }

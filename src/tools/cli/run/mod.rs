@@ -27,7 +27,7 @@ use crate::server::ServerError;
 use crate::sys;
 use crate::sys::files::scratch::ScratchDir;
 use crate::telemetry::logging::{self, LogLevel};
-use crate::types::{Clock, random};
+use crate::types::{Clock, random, task};
 
 /// Makes the routes of the web UI, for a broker that is set when it has started. That UI is a higher layer: it shows the JSON of commands.
 pub type WebUi = fn(Arc<OnceLock<Arc<Broker>>>) -> axum::Router;
@@ -261,7 +261,7 @@ async fn run(config: Config, web_ui: WebUi, ready: impl FnOnce(&Node)) -> Outcom
     };
     started.get_or_init(|| Arc::clone(node.broker()));
     ready(&node);
-    tokio::spawn(async {
+    task::spawn(async {
         tokio::time::sleep(START_ENDS_WITHIN).await;
         sys::program::unmap_code();
     });
