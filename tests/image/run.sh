@@ -5,10 +5,7 @@
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 options=(--file deploy/Dockerfile)
-if [ -n "${PROGRAM:-}" ]; then
-    cp "$PROGRAM" "$work/ketcd"
-    options+=(--build-context "program=$work")
-fi
+[ -z "${PROGRAM:-}" ] || cp "$PROGRAM" "$work/ketcd"
 cd "$repository"
 
 [ -n "${ENGINE:-}" ] || if timeout 20 docker info >/dev/null 2>&1; then ENGINE=docker; else ENGINE=buildah; fi
@@ -19,7 +16,7 @@ case $ENGINE in
         need_package ip iproute2
         # This needs no container runtime, and so also works within a container.
         export BUILDAH_ISOLATION=chroot
-        # Without cached layers the second image would compile the program again. OCI's format has no SHELL.
+        # Without cached layers each run would compile the program again. OCI's format has no SHELL.
         options+=(--layers --format docker)
         ;;
     *) die "ENGINE is docker or buildah, not $ENGINE" ;;
@@ -44,6 +41,9 @@ case $BASES in
     *) die "BASES is registry or local, not $BASES" ;;
 esac
 
+# Both images get this program, also if a source changes while it compiles.
+[ -n "${PROGRAM:-}" ] || "$ENGINE" build "${options[@]}" --target program --output "type=local,dest=$work" .
+options+=(--build-context "program=$work")
 "$ENGINE" build "${options[@]}" --tag localhost/ketcd:latest .
 "$ENGINE" build "${options[@]}" --tag localhost/ketcd:kafka --target kafka .
 tests/image/try.sh "$ENGINE" localhost/ketcd:latest
