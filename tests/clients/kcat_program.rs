@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::process::{Output, Stdio};
 
-use harness::{TIMEOUT, directory, process};
+use harness::{TIMEOUT, directory, eventually_blocking, process};
 use serde_json::{Value, json};
 
 use crate::clients::records::{DIGEST_ABOVE, RecordSet, encode};
@@ -120,9 +120,24 @@ impl Kcat {
             let value = record.value.as_deref().unwrap_or_default();
             std::fs::write(&value_file, value).map_err(|error| error.to_string())?;
             arguments.push(value_file.to_string_lossy().into_owned());
-            self.run(&arguments, b"")?;
+            self.append(command, &arguments)?;
         }
         Ok(json!({"offsets": vec![-1; set.records.len()]}))
+    }
+
+    /// Produces one record, and returns when the log has it. With `acks=0` kcat ends earlier, and the next run could overtake it on its
+    /// new connection.
+    fn append(&self, command: &Value, arguments: &[String]) -> Result<(), String> {
+        if command["acks"] != 0 {
+            return self.run(arguments, b"").map(drop);
+        }
+
+        let end_before = self.offset_at(command, -1)?;
+        self.run(arguments, b"")?;
+        eventually_blocking("the record is appended", || {
+            self.offset_at(command, -1).is_ok_and(|end| end > end_before)
+        });
+        Ok(())
     }
 
     fn produce_numbers(&self, command: &Value) -> Result<Value, String> {
