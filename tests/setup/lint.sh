@@ -13,7 +13,9 @@ check_dev_dependencies() {
     shift
     crates=$("$cargo" tree --locked --edges dev --depth 1 --prefix none --package "$package" | awk '$1 !~ /^ketcd/ { print $1 }')
     for crate in $crates; do
-        grep -rqE --include='*.rs' "\b${crate//-/_}::" "$@" || { echo "$package does not use its dev-dependency $crate" >&2; exit 1; }
+        # A name in a comment or a string does not count.
+        grep -rqE --include='*.rs' "^([^/\"]|\"[^\"]*\")*\b${crate//-/_}::" "$@" ||
+            { echo "$package does not use its dev-dependency $crate" >&2; exit 1; }
     done
 }
 check_dev_dependencies ketcd tests benches

@@ -83,7 +83,7 @@ print_failures() {
         [[ $program = ketcd_* ]] && program="-p ${program/_/-} -p harness" || program="--test $program"
         printf '\n=== %s\n' "$set"
         grep -v '^test .* \.\.\. ok <\|has been running for over' "$reports/$set.log" || true
-        awk -v command="${variables}cargo test $program -- --exact" -v set="${variables}tests/setup/test.sh $set" '
+        awk -v command="${variables}cargo test $program -- --exact" -v set="${variables}tests/setup/test.sh ${set%-*}" '
             /^test .* \.\.\. FAILED/ { print "to repeat:", command, $2; found = 1 }
             END { if (!found) print "The set has ended early. To repeat:", set }' "$reports/$set.log"
     done

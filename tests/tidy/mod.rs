@@ -184,7 +184,8 @@ fn layers_broken(source: &Source) -> Vec<String> {
 
 /// Restricted names that `source` uses without being an owner.
 fn access_broken(source: &Source) -> Vec<String> {
-    let Some(inside) = source.path_in_crate() else { return Vec::new() };
+    let Some(below_src) = source.path.strip_prefix("src/") else { return Vec::new() };
+    let inside = source.path_in_crate().unwrap_or(below_src);
     let mut broken = Vec::new();
     for rule in ACCESS_RULES {
         if rule.owners.iter().any(|owner| inside.starts_with(owner)) {
@@ -448,6 +449,7 @@ fn access_check_finds_every_restricted_name() {
         "use std::net::{SocketAddr, TcpListener};",
     ] {
         assert_eq!(access_broken(&snippet("src/service/broker/x.rs", text)).len(), 1, "{text}");
+        assert_eq!(access_broken(&snippet("src/main.rs", text)).len(), 1, "{text}");
     }
 }
 
