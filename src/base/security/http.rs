@@ -116,7 +116,7 @@ impl HttpClient {
                 resolved.map_err(FetchError::temporary)?;
                 // A redirect must not hand the password to another server.
                 let is_first_server = url.scheme() == first.scheme() && url.authority() == first.authority();
-                let login = self.login.as_ref().filter(|_| is_first_server);
+                let login = if is_first_server { self.login.as_ref() } else { None };
                 let late = |_| FetchError::Temporary(format!("no response within {TIMEOUT:?}"));
                 match tokio::time::timeout(TIMEOUT, self.request(&url, login)).await.map_err(late)?? {
                     FetchOutcome::Content(content) => return Ok(content),
@@ -139,7 +139,10 @@ impl HttpClient {
 
         let response =
             request.send().await.map_err(|error| FetchError::of_client(&error, self.ca_setting))?;
-        if let (status @ StatusCode::UNAUTHORIZED, Some(setting)) = (response.status(), self.login_setting) {
+        let status = response.status();
+        if status == StatusCode::UNAUTHORIZED
+            && let Some(setting) = self.login_setting
+        {
             return Err(FetchError::Permanent(format!("status {status}; the login is in {setting}")));
         }
         outcome_of(response).await
@@ -157,8 +160,8 @@ impl HttpClient {
             let tls = loaded.map_err(FetchError::permanent)?.map_err(FetchError::permanent)?;
             builder.tls_backend_preconfigured(ClientConfig::clone(&tls.config()))
         } else {
-            // Otherwise reqwest asks for the CA certificates of the system, which may have none.
             install_crypto_provider();
+            // Otherwise reqwest asks for the CA certificates of the system, which may have none.
             builder.tls_certs_only([])
         };
 
@@ -196,7 +199,9 @@ enum FetchOutcome {
 
 async fn outcome_of(mut response: Response) -> Result<FetchOutcome, FetchError> {
     let status = response.status();
-    if let Some(location) = response.headers().get(LOCATION).filter(|_| status.is_redirection()) {
+    if status.is_redirection()
+        && let Some(location) = response.headers().get(LOCATION)
+    {
         return Ok(FetchOutcome::Redirect(String::from_utf8_lossy(location.as_bytes()).into_owned()));
     }
     if !status.is_success() {

@@ -34,7 +34,7 @@ pub fn spawn_tracked(
     task: impl Future<Output = ()> + Send + 'static,
 ) -> JoinHandle<()> {
     fn boxed(tracker: &TaskTracker, task: BoxFuture<'static, ()>) -> JoinHandle<()> {
-        spawn(tracker.track_future(task))
+        tracker.spawn(task)
     }
     boxed(tracker, Box::pin(task))
 }

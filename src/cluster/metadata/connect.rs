@@ -46,12 +46,14 @@ impl Metadata {
                 key_locks: Arc::default(),
                 clock: options.clock.clone(),
             };
-            let (maintenance_options, members) = (options.maintenance, Members::new(&options.connection)?);
+            let maintenance_options = options.maintenance;
+            let members = Members::new(&options.connection)?;
             // Without a limit for etcd there is none for the first image either.
             let image_timeout = options.start_timeout.max(FIRST_IMAGE_TIMEOUT);
             let registrar = Registrar::new(Arc::clone(&context.session), options.clone())?;
             let state_file = registrar.state_file.clone();
-            let (closing, feed_closing) = (CancellationToken::new(), CancellationToken::new());
+            let closing = CancellationToken::new();
+            let feed_closing = CancellationToken::new();
             let feed = ImageWatcher::new(context.clone(), options, state_file.clone(), feed_closing.clone());
             let supervisor = Supervisor::new(Arc::clone(&context.session), registrar, closing.clone());
 

@@ -109,7 +109,8 @@ impl Node {
             let to_brokers = Arc::clone(&security.to_brokers);
             let broker =
                 Broker::new(BrokerContext::new(Arc::clone(&config), metadata, log_dirs, clock), to_brokers);
-            let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
+            let tasks = TaskTracker::new();
+            let stop = CancellationToken::new();
             task::spawn_tracked(&tasks, reconcile::run(Arc::clone(&broker), stop.clone()));
             broker.cx.wait_until_applied(broker.image().revision, FIRST_RECONCILE).await?;
             // The tasks start only now, because most begin by scanning all topics, which clients need not wait for.

@@ -84,7 +84,8 @@ fn screen(error: &Error) -> Screen {
 
 /// The results without an error, and the first error; the others are printed.
 pub fn successes<T>(results: impl IntoIterator<Item = Outcome<T>>) -> (Vec<T>, Outcome) {
-    let (mut values, mut ended) = (Vec::new(), Ok(()));
+    let mut values = Vec::new();
+    let mut ended = Ok(());
     for result in results {
         match result {
             Ok(value) => values.push(value),

@@ -89,7 +89,8 @@ pub fn report(seen: ClusterSnapshot) -> Report {
         (&behind, "under-replicated"),
     ] {
         if let Some(first) = places.first() {
-            let (count, some) = (count(places.len(), "partition"), some(places));
+            let count = count(places.len(), "partition");
+            let some = some(places);
             problems.push(format!("{count} {what}: {some}; see ketcd why {first}"));
         }
     }
@@ -154,7 +155,8 @@ fn brokers(seen: &ClusterSnapshot) -> Vec<Broker> {
     let mut brokers: BTreeMap<i32, Broker> = BTreeMap::new();
     for broker in &seen.metadata.brokers {
         let id = broker.node_id.0;
-        let (disks, status) = (seen.disks.get(&id), seen.statuses.get(&id));
+        let disks = seen.disks.get(&id);
+        let status = seen.statuses.get(&id);
         brokers.insert(
             id,
             Broker {

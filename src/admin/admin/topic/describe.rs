@@ -50,7 +50,8 @@ pub async fn describe(
     all_configs: bool,
     usage: UsageQuery,
 ) -> Outcome<Vec<Topic>> {
-    let (mut named, mut topics) = (Vec::new(), Vec::new());
+    let mut named = Vec::new();
+    let mut topics = Vec::new();
     for name in names {
         named.push(cluster.topic(name).await?);
     }

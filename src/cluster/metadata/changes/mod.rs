@@ -123,7 +123,8 @@ impl EtcdContext {
         Box::pin(async move {
             let mut error = MetadataError::Conflict { what: key.to_string(), attempts: ATTEMPTS };
             let _locked = self.key_locks.take(key).await;
-            let (mut attempt, mut read_before) = (0, None);
+            let mut attempt = 0;
+            let mut read_before = None;
             while attempt < ATTEMPTS {
                 let stored = self.read(&self.keys.bytes(key)).await?.0;
                 let read = stored.as_ref().map_or(0, |stored| stored.mod_revision);
@@ -139,7 +140,8 @@ impl EtcdContext {
                         continue;
                     }
                 };
-                let (what, first) = (txn.what.clone(), txn.operations.first().cloned());
+                let what = txn.what.clone();
+                let first = txn.operations.first().cloned();
                 match self.submit(txn.when(Guard::ChangedAt(self.keys.bytes(key), read))).await? {
                     Outcome::Applied { revision } if is_reservation => return Ok(revision),
                     Outcome::Applied { revision } => return self.visible(revision).await,

@@ -238,7 +238,8 @@ impl Connector {
         let key = key.into();
         Box::pin(async move {
             self.call(|client: Client| {
-                let (key, options) = (key.clone(), options.clone());
+                let key = key.clone();
+                let options = options.clone();
                 let mut client = client.kv_client().max_decoding_message_size(DECODED_BYTES_MAX);
                 async move { client.get(key, options).await }
             })

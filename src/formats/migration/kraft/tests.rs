@@ -64,7 +64,8 @@ fn cluster() -> Backup {
 
 #[test]
 fn exported_metadata_is_read_back() {
-    let (before, directory) = (cluster(), support::directory());
+    let before = cluster();
+    let directory = support::directory();
     let snapshot = export(&before, &Directories::new(), Release::V4_0);
     assert!(is_exported(&snapshot.name), "{}", snapshot.name);
     let left_out: Vec<&str> = snapshot.differences.iter().map(|one| one.what.as_str()).collect();

@@ -43,7 +43,8 @@ impl Record {
         }
         let headers: Vec<_> =
             self.headers.iter().map(|(key, value)| (key.as_bytes(), Some(value.as_bytes()))).collect();
-        let (timestamp, value) = (Clock::system().now_ms(), self.value.as_deref().map(str::as_bytes));
+        let timestamp = Clock::system().now_ms();
+        let value = self.value.as_deref().map(str::as_bytes);
         let mut batch = BatchBuilder::new();
         batch
             .push(NewRecord { timestamp, key, value, headers: &headers })

@@ -46,7 +46,8 @@ impl Finder {
         topic: &'a MetadataResponseTopic,
     ) -> LocalBoxFuture<'a, Outcome<Self>> {
         Box::pin(async move {
-            let (clock, mut width) = (Clock::system(), WINDOW_MIN);
+            let clock = Clock::system();
+            let mut width = WINDOW_MIN;
             let deadline = clock.elapsed() + TIME_MAX;
             loop {
                 let windows = self.page.windows(width);

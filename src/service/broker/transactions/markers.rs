@@ -189,7 +189,7 @@ fn is_over(task: &WriteMarkers, topic: &str, index: i32, code: ErrorCode) -> boo
     is_over
 }
 
-/// What the log appends for a marker.
+/// The end of a transaction that a marker stands for.
 pub fn end_of(marker: &TxnMarker) -> EndTransaction {
     EndTransaction {
         producer: marker.producer,

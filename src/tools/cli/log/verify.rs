@@ -41,7 +41,9 @@ pub async fn run(args: VerifyArgs) -> Outcome {
         let offsets = it.first_offset.zip(it.end_offset).map(|(first, end)| format!("{first}-{}", end - 1));
         let problems = it.problems.len();
         let state = if problems == 0 { "ok".to_owned() } else { count(problems, "problem") };
-        let (size, free, entries) = (words::bytes(it.size_bytes), it.preallocated_bytes, it.index_entries);
+        let size = words::bytes(it.size_bytes);
+        let free = it.preallocated_bytes;
+        let entries = it.index_entries;
         json!([it.file, it.batches, it.records, size, offsets, state, entries, it.time_index_entries, free])
     })?;
     if bad == 0 {

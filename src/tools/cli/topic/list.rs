@@ -57,7 +57,7 @@ pub async fn run(args: ListArgs) -> Outcome {
         };
         let cells = json!([it.name, it.partitions, it.replication_factor, health, it.id, it.internal]);
         let mut cells = usage.cells(cells, it.usage, args.common.output.format);
-        if let Some(cells) = cells.as_array_mut().filter(|_| retention) {
+        if retention && let Some(cells) = cells.as_array_mut() {
             cells.push(json!(it.retention.as_ref().map(Retention::text)));
         }
         cells

@@ -18,7 +18,8 @@ pub fn table(reports: &[&TierReport]) -> Table {
     table.rows(reports.iter(), |it| {
         let end = it.remote.filter(|remote| remote.pieces > 0).map(|remote| remote.end);
         let remote = it.remote.map_or_else(|| "unknown".to_owned(), |remote| words::bytes(remote.size_bytes));
-        let (local, uncopied) = (words::bytes(it.local_size_bytes), words::bytes(it.uncopied_bytes));
+        let local = words::bytes(it.local_size_bytes);
+        let uncopied = words::bytes(it.uncopied_bytes);
         json!([it.partition, it.local_start, local, end, remote, uncopied])
     })
 }

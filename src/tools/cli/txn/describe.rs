@@ -32,7 +32,8 @@ pub async fn run(args: DescribeArgs) -> Outcome {
         let table = Table::new(&["TRANSACTIONAL ID", "STATE", "OPEN FOR", "PARTITIONS"]);
         args.common.output.list(&described, table.wide(&["PRODUCER", "EPOCH", "TIMEOUT MS"]), |it| {
             let open = it.started_ms.map(|started| format!("{} s", now.saturating_sub(started) / 1000));
-            let (id, partitions) = (&it.transactional_id, it.partitions.join(" "));
+            let id = &it.transactional_id;
+            let partitions = it.partitions.join(" ");
             json!([id, it.state, open, partitions, it.producer_id, it.producer_epoch, it.timeout_ms])
         })?;
     }

@@ -51,13 +51,15 @@ pub struct ListedGroup {
 
 /// The response for a group that does not exist, or is not a classic one.
 pub fn classic_group_not_found(group: &Name, message: String) -> DescribedGroup {
-    let (error, state) = (ErrorCode::GroupIdNotFound, GroupState::Dead.name().into());
+    let error = ErrorCode::GroupIdNotFound;
+    let state = GroupState::Dead.name().into();
     DescribedGroup { error, message: Some(message), group: group.clone(), state, ..DescribedGroup::default() }
 }
 
 /// The response for a group that does not exist, or is not a consumer group.
 pub fn consumer_group_not_found(group: &Name, message: String) -> DescribedConsumerGroup {
-    let (error, state) = (ErrorCode::GroupIdNotFound, GroupState::Dead.name().into());
+    let error = ErrorCode::GroupIdNotFound;
+    let state = GroupState::Dead.name().into();
     DescribedConsumerGroup {
         error,
         message: Some(message),

@@ -8,7 +8,8 @@ pub use crate::admin::topic::reassignments::{Reassignment, add_sizes, running};
 pub fn progress(all: &[Reassignment]) -> String {
     let copied: u64 = all.iter().filter_map(|one| one.copied_bytes).sum();
     let total: u64 = all.iter().filter_map(|one| one.total_bytes).sum();
-    let (copied, total) = (words::bytes(copied.min(total)), words::bytes(total));
+    let copied = words::bytes(copied.min(total));
+    let total = words::bytes(total);
     format!("{} to move, {copied} of {total} copied", count(all.len(), "partition"))
 }
 
