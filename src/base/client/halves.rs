@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadHalf, WriteHalf};
+use tokio::time::Instant;
 
 use super::ClientError;
 
@@ -34,20 +35,32 @@ pub struct ResponseReader {
     buffer: BytesMut,
     /// The limit for the next response.
     bytes_max: usize,
+    /// When a part of a response arrived last. A response that arrives whole costs no reading of the clock.
+    pub(super) part_received_at: Option<Instant>,
     address: Arc<str>,
 }
 
 impl ResponseReader {
     pub(super) fn new(socket: ReadHalf<Box<dyn Transport>>, address: Arc<str>) -> Self {
-        Self { socket, buffer: BytesMut::new(), bytes_max: FIRST_RESPONSE_BYTES_MAX, address }
+        Self {
+            socket,
+            buffer: BytesMut::new(),
+            bytes_max: FIRST_RESPONSE_BYTES_MAX,
+            part_received_at: None,
+            address,
+        }
     }
 
     /// The next response, without its length. Cancel-safe: data that was read stays buffered.
     pub async fn recv(&mut self) -> Result<Bytes, ClientError> {
         let during = "before it responded";
+        let buffered = self.buffer.len();
         loop {
             if let Some(frame) = self.take_frame()? {
                 return Ok(frame);
+            }
+            if self.buffer.len() > buffered {
+                self.part_received_at = Some(tokio::time::Instant::now());
             }
             let read = self.socket.read_buf(&mut self.buffer).await;
             if read.map_err(|e| ClientError::io(&self.address, e, during))? == 0 {

@@ -4,15 +4,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use super::admin::configs::Resource;
 use super::admin::topic_name;
 use super::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use super::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use super::messages::{
     ApiVersionsRequest, BrokerId, DescribeConfigsRequest, ListGroupsRequest, ListOffsetsRequest,
-    OffsetFetchRequest,
+    MetadataRequest, OffsetFetchRequest,
 };
+use super::reports::{LINK_ENTRY, LinkProbe, LinkReport};
 use super::{BrokerConn, ClientError};
+use crate::protocol::apis;
+use crate::protocol::codec::message::FRAME_BYTES;
+use crate::protocol::codec::writer::Writer;
+use crate::types::{self, LeaderEpoch, TopicId};
 
 /// Instead of a timestamp: the log start offset (`ListOffsetsRequest.EARLIEST_TIMESTAMP`).
 pub const START: i64 = -2;
@@ -26,6 +33,31 @@ pub struct Range {
     pub start: i64,
     /// The high watermark.
     pub end: i64,
+}
+
+/// The leaders that a broker names to its clients.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Leaders {
+    pub cluster_id: String,
+    pub controller: Option<types::BrokerId>,
+    pub partitions: Vec<PartitionLeader>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PartitionLeader {
+    pub topic: TopicId,
+    pub partition: i32,
+    pub leader: Option<types::BrokerId>,
+    pub epoch: LeaderEpoch,
+}
+
+/// A request of another broker, which is forwarded without being decoded.
+#[derive(Debug, Clone)]
+pub struct RawRequest {
+    pub api_key: i16,
+    pub version: i16,
+    pub correlation_id: i32,
+    pub body: Bytes,
 }
 
 /// Partition numbers by topic.
@@ -59,6 +91,50 @@ impl BrokerConn {
             .flat_map(|result| result.configs)
             .find(|it| it.name.as_str() == name);
         Ok(entry.and_then(|entry| entry.value).map(|value| value.to_string()))
+    }
+
+    /// Tests the link to this broker, which has the id `id`. An earlier version responds without a report.
+    pub async fn probe_link(
+        &mut self,
+        id: i32,
+        probe: &LinkProbe,
+    ) -> Result<Option<LinkReport>, ClientError> {
+        let name = format!("{LINK_ENTRY}{}", serde_json::json!(probe));
+        let report = self.broker_config_entry(id, &name).await?;
+        Ok(report.and_then(|json| serde_json::from_str(&json).ok()))
+    }
+
+    /// The leaders of all partitions.
+    pub async fn leaders(&mut self) -> Result<Leaders, ClientError> {
+        let response = self.call(&MetadataRequest::default().with_topics(None)).await?;
+        let broker = |id: BrokerId| (id.0 >= 0).then_some(types::BrokerId(id.0));
+
+        let mut partitions = Vec::new();
+        for topic in &response.topics {
+            let Some(id) = TopicId::new(topic.topic_id) else { continue };
+            partitions.extend(topic.partitions.iter().map(|partition| PartitionLeader {
+                topic: id,
+                partition: partition.partition_index,
+                leader: broker(partition.leader_id),
+                epoch: LeaderEpoch(partition.leader_epoch),
+            }));
+        }
+
+        let cluster_id = response.cluster_id.unwrap_or_default().to_string();
+        Ok(Leaders { cluster_id, controller: broker(response.controller_id), partitions })
+    }
+
+    /// Sends `request` with the client id of this connection. Returns the response frame without its length.
+    pub async fn forward(&mut self, request: &RawRequest, limit: Duration) -> Result<Bytes, ClientError> {
+        self.reauthenticate_if_due().await?;
+
+        let is_flexible = apis::is_flexible(request.api_key, request.version);
+        let mut writer = Writer::new(FRAME_BYTES, request.version, is_flexible);
+        writer.begin_request(request.api_key, request.correlation_id, &self.client_id);
+        writer.buffer.extend_from_slice(&request.body);
+        let frame = writer.finish_frame().pop().unwrap_or_default();
+
+        self.exchange(apis::name(request.api_key), &frame, limit).await
     }
 
     /// The largest offset that any group of this coordinator committed for a partition, 0 if there is none. `None`

@@ -240,7 +240,15 @@ impl BrokerConn {
         self.timeout
     }
 
-    /// The same in milliseconds, for requests that carry a time limit.
+    pub const fn set_timeout(&mut self, timeout: Duration) {
+        self.timeout = timeout;
+    }
+
+    pub fn set_client_id(&mut self, client_id: &str) {
+        self.client_id = client_id.into();
+    }
+
+    /// The time limit in milliseconds, for requests that carry a time limit.
     pub fn timeout_ms(&self) -> i32 {
         i32::try_from(self.timeout.as_millis()).unwrap_or(i32::MAX)
     }

@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::time::Instant;
 
 use super::error::ClientError;
 use super::{BrokerConn, Responder, messages};
@@ -59,6 +60,11 @@ impl ReplicaConnection {
     /// Number of requests without a response.
     pub fn under_way(&self) -> usize {
         self.under_way.len()
+    }
+
+    /// When a part of a response arrived last.
+    pub const fn part_received_at(&self) -> Option<Instant> {
+        self.peer.reader.part_received_at
     }
 
     pub async fn send(&mut self, request: &FetchRequest) -> Result<(), ClientError> {

@@ -26,6 +26,8 @@ pub const PREVIEW_ENTRY: &str = "ketcd.rebalance.plan";
 pub const RESTORED_LOGS_ENTRY: &str = "ketcd.restored.report";
 /// What earlier versions use instead: an array with the log of each replica whose record comes from a backup.
 pub const RESTORED_REPLICAS_ENTRY: &str = "ketcd.restored";
+/// Followed by a [`LinkProbe`], the entry with a [`LinkReport`]. Earlier versions lack this entry.
+pub const LINK_ENTRY: &str = "ketcd.link.";
 /// The entry of a topic with an array of the tiers of the partitions that the broker leads. Earlier versions lack this entry.
 pub const TIERS_ENTRY: &str = "ketcd.tiers";
 /// Followed by a partition index, the entry of a topic that says why the partition has its leader.
@@ -50,6 +52,10 @@ enumeration! {
         ReplicasNotFetched => "replicas_not_fetched",
         /// Writes with acks=all wait for followers that are still in the ISR.
         FollowersStalled => "followers_stalled",
+        /// Writes with acks=all wait long for followers, again and again.
+        FollowersSlow => "followers_slow",
+        /// This broker cannot reach other registered brokers, or could not a short time ago.
+        BrokersUnreachable => "brokers_unreachable",
         /// Logs cannot be opened although their directories work.
         LogsNotOpened => "logs_not_opened",
         /// etcd does not respond.
@@ -187,6 +193,38 @@ pub struct Sample {
     pub bytes_in: f64,
     pub records_out: f64,
     pub bytes_out: f64,
+}
+
+/// How well the link between two brokers works, the best first.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LinkState {
+    #[default]
+    Up,
+    /// It works again, but not yet for long enough to rely on it.
+    Recovering,
+    Broken,
+}
+
+/// A broker's test of its link to another one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LinkProbe {
+    pub from: BrokerId,
+    /// The receiver should test the link too: a firewall may block only the connections that it opens.
+    pub asks_for_probe: bool,
+    /// The response repeats the name of the entry, so this makes the packets of both directions large.
+    pub padding: String,
+}
+
+/// The response to a [`LinkProbe`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LinkReport {
+    /// What the receiver's own probes and fetches show of the link.
+    pub state: LinkState,
+    /// The etcd revision of its metadata.
+    pub revision: i64,
+    /// Whether the sender of the probe is registered at that revision.
+    pub is_sender_registered: bool,
 }
 
 /// The two tiers of a partition, as of its leader's last round.

@@ -26,6 +26,8 @@ enumeration! {
         TooMany => "too_many",
         /// The TLS handshake or the authentication failed, or the client sent other requests before.
         NotAuthenticated => "not_authenticated",
+        /// This broker cannot reach etcd or other brokers, and the client should ask another one.
+        BrokenLink => "broken_link",
     }
 }
 

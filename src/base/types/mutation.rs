@@ -78,8 +78,26 @@ pub enum Mutation {
     L10NoDivergence,
     /// A produce that waits in the old epoch is acknowledged after the leadership has ended.
     L11LateAck,
+    /// A new registration ends the fence before the image with that registration is applied.
+    L12BeforeImage,
     /// After an unclean election the ISR grows before the recovery is recorded.
     L13ExpandBeforeRecovered,
+    /// A follower is removed early although the leader alone remains.
+    L14BelowTwo,
+    /// A follower is removed early although the remaining ones have not responded since.
+    L14NotResponded,
+    /// A follower joins as soon as its link works again.
+    L14NoPause,
+    /// A leader that reaches no follower leaves the ISR when it hands over.
+    L15LeavesIsr,
+    /// A leader takes acks=1 while it hands over.
+    L15TakesRecords,
+    /// A leader hands over again and again while all links are broken.
+    L15Repeats,
+    /// A broker without etcd keeps its role although another broker names a higher leader epoch.
+    L16IgnoresEpoch,
+    /// A broker that reaches neither etcd nor another broker goes on leading.
+    L16LeadsIsolated,
     /// A follower accepts a response of another leader epoch.
     F1OtherEpoch,
     /// A follower truncates to its high watermark instead of by epoch.

@@ -61,8 +61,15 @@
 //! - **L10** A follower whose last epoch ends elsewhere in the leader's log gets the diverging epoch and no records.
 //! - **L11** A replaced leader first stops appending, then fails the waiting requests. No response of an old epoch is sent later.
 //! - **L12** After the end of the session (rule E6) a leader refuses `acks=0` and `acks=1` where other replicas exist: another broker may
-//!   lead.
+//!   lead. It does so until it has applied an image with its next registration.
 //! - **L13** After an unclean election the leader is alone in the ISR, and records that the partition is recovered before it adds anyone.
+//! - **L14** A follower that lacks records is removed early if its link is broken, and if `min.insync.replicas` members, at least two, remain
+//!   that have responded since. Unless the ISR needs it, it joins again only after a pause that doubles with each failure.
+//! - **L15** A leader that reaches too few replicas for `min.insync.replicas` hands over, once for each failure, if the others are registered
+//!   and enough. It refuses `acks=0` and `acks=1` from that decision on. It stays in the ISR until its successor removes it: the others may
+//!   have lost power.
+//! - **L16** A broker without etcd gives up a role when another broker names a higher leader epoch. If its session has ended and no broker
+//!   responds, it gives up each leadership that another replica could have taken. It never takes a role on another broker's word.
 //!
 //! - **F1** A follower of a new epoch compares its log with that epoch's leader before it appends. Responses of another epoch are dropped.
 //! - **F2** A follower truncates by epoch, never to its HW: to where its last common epoch ends in either log. If the leader never had the

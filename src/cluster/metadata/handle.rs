@@ -93,6 +93,12 @@ impl Metadata {
         self.0.context.session.broker().unwrap_or(BrokerId(-1))
     }
 
+    /// The broker epoch of this process's newest registration.
+    #[inline]
+    pub fn broker_epoch(&self) -> BrokerEpoch {
+        self.0.context.session.epoch()
+    }
+
     /// Broker epochs of this process's registrations. The log directories store a marker for each, which proves that no data was lost.
     pub fn registrations(&self) -> watch::Receiver<BrokerEpoch> {
         self.0.context.session.registrations()

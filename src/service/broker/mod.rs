@@ -6,6 +6,7 @@
 //! |---|---|---|
 //! | [`context`] | [`BrokerContext`] | configuration, metadata, logs and partitions |
 //! | `peers` | `Peers` | requests to other brokers |
+//! | [`links`], [`relay`] | | finds broken links to other brokers, and sends requests around them |
 //! | [`auth`] | [`Auth`] | who may do what, and how much |
 //! | [`fetch`], [`replica_fetcher`] | [`Fetches`], `Fetchers` | the leader's and the follower's side of Fetch |
 //! | [`strays`] | [`StrayLogs`] | logs whose topic is not in etcd |
@@ -28,9 +29,11 @@ pub mod coordinators;
 pub mod election;
 pub mod errors;
 pub mod fetch;
+pub mod links;
 pub mod metadata;
 mod peers;
 pub mod reconcile;
+pub mod relay;
 pub mod replica_fetcher;
 pub mod replicas;
 pub mod reports;
@@ -147,6 +150,12 @@ impl Broker {
         task::spawn_tracked(tasks, election::run(self.elections.clone(), stop.clone()));
         task::spawn_tracked(tasks, drain::run(self.elections.clone(), stop.clone()));
         task::spawn_tracked(tasks, failure_detector::run(self.elections.clone(), stop.clone()));
+        task::spawn_tracked(tasks, links::run(self.cx.clone(), self.peers.security.clone(), stop.clone()));
+        let isr_checks = self.replicas.isr_checks.clone();
+        task::spawn_tracked(
+            tasks,
+            links::deposed::run(self.cx.clone(), self.peers.clone(), isr_checks, stop.clone()),
+        );
         task::spawn_tracked(tasks, isr::run(self.replicas.clone(), stop.clone()));
         task::spawn_tracked(tasks, repair::run(self.cx.clone(), stop.clone()));
         task::spawn_tracked(tasks, failed_disks::run(self.cx.clone(), stop.clone()));

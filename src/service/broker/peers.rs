@@ -10,19 +10,20 @@ use serde::de::DeserializeOwned;
 use tokio::runtime::{self, Handle};
 
 use super::context::BrokerContext;
+use super::context::links::PROBE_INTERVAL;
 use crate::client::{BrokerConn, ClientError, Request};
 use crate::metadata::image::BrokerImage;
 use crate::security::client::ClientSecurity;
 use crate::types::{BrokerEpoch, BrokerId};
 
 /// Other brokers show this name in their logs and metrics.
-const CLIENT_ID: &str = "ketcd-broker";
+pub(super) const CLIENT_ID: &str = "ketcd-broker";
 /// Time limit for opening a connection, and for each response.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Sends requests to other brokers, and keeps the idle connections.
 pub struct Peers {
-    cx: Arc<BrokerContext>,
+    pub(super) cx: Arc<BrokerContext>,
     /// How this broker connects to others.
     pub security: Arc<ClientSecurity>,
     pool: ConnectionPool,
@@ -33,17 +34,48 @@ impl Peers {
         Arc::new(Self { cx, security, pool: ConnectionPool::default() })
     }
 
-    /// Sends a request to another broker. If an idle connection turns out to be closed, sends it again on a new one.
+    /// Sends a request to another broker. `Err(None)`: that broker is not registered.
     pub(super) async fn ask_broker<R: BrokerRequest>(
         &self,
         to: BrokerId,
         request: &R,
     ) -> Result<R::Response, Option<ClientError>> {
         let registered = (to, self.cx.image().brokers.get(&to).ok_or(None)?.epoch);
+        tokio::select! {
+            biased;
+            response = self.ask_registered(registered, request) => response,
+            error = self.until_link_breaks(to) => {
+                self.pool.close_idle(registered);
+                Err(Some(error))
+            }
+        }
+    }
+
+    /// Has the link probed for as long as a response is late.
+    async fn until_link_breaks(&self, to: BrokerId) -> ClientError {
+        let links = &self.cx.links;
+        // A link that is known to be broken may still carry this request, so only a new failure ends the wait.
+        let sent_at = self.cx.clock.elapsed();
+        loop {
+            tokio::time::sleep(PROBE_INTERVAL).await;
+            if links.has_early_reactions() && links.to(to).broken_at() > Some(sent_at) {
+                let source = std::io::Error::other("the link is broken");
+                return ClientError::Io { address: format!("broker {to}").into(), source };
+            }
+            links.suspect(to);
+        }
+    }
+
+    /// If an idle connection turns out to be closed, sends the request again on a new one.
+    async fn ask_registered<R: BrokerRequest>(
+        &self,
+        registered: Registered,
+        request: &R,
+    ) -> Result<R::Response, Option<ClientError>> {
         if let Some(response) = self.pool.ask_idle(registered, request).await? {
             return Ok(response);
         }
-        let mut peer = self.connect(to).await?.ok_or(None)?;
+        let mut peer = self.connect(registered.0).await?.ok_or(None)?;
         let response = request.send(&mut peer).await?;
         self.pool.put_back(registered, peer);
         Ok(response)
@@ -122,13 +154,17 @@ impl ConnectionPool {
                     return Ok(Some(response));
                 }
                 Err(error @ ClientError::Timeout { .. }) => {
-                    self.idle.lock().remove(&to);
+                    self.close_idle(to);
                     return Err(error);
                 }
                 Err(_) => {}
             }
         }
         Ok(None)
+    }
+
+    fn close_idle(&self, to: Registered) {
+        self.idle.lock().remove(&to);
     }
 
     fn put_back(&self, to: Registered, peer: BrokerConn) {

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ketcd_base::{error, warn};
@@ -31,6 +32,7 @@ const SWEEP_BATCH: usize = 512;
 /// Applies every image until `stop`. The first image is applied before this future first waits.
 pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
     let mut images = broker.cx.metadata.images();
+    let mut registrations = broker.cx.metadata.registrations();
     let mut reconciler = Reconciler::new(&broker);
     let mut workers: JoinSet<WorkDone> = JoinSet::new();
     let mut work = reconciler.carry_out(&images.borrow_and_update().clone());
@@ -49,6 +51,8 @@ pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
                 }
                 reconciler.carry_out(&images.borrow_and_update().clone())
             }
+            // The image with a registration may arrive before the session knows it.
+            Ok(()) = registrations.changed() => reconciler.carry_out(&images.borrow_and_update().clone()),
             () = broker.replicas.isr_checks.roles_requested() => {
                 reconciler.roles_are_due = true;
                 reconciler.carry_out(&images.borrow_and_update().clone())
@@ -76,7 +80,7 @@ struct Reconciler {
     /// This broker's id and epoch when `seen` was applied.
     me: ReplicaEntry,
     remover: ReplicaRemover,
-    /// A partition went offline or came back online: `seen` must be applied again.
+    /// A partition went offline or came back online, or the corrected image has changed: `seen` must be applied again.
     roles_are_due: bool,
     /// The partitions that this broker leads have not seen the registrations in `seen` yet, from this topic on.
     sweep: Option<TopicId>,
@@ -191,6 +195,9 @@ impl Reconciler {
             work.extend(self.remover.keep(|_| true));
         }
         work.extend(self.remover.next(image));
+        if image.is_registered(me) {
+            self.cx.applied_registration.store(me.epoch.get(), Ordering::Release);
+        }
         self.cx.applied.send_replace(image.revision);
         work
     }
@@ -335,13 +342,18 @@ impl Reconciler {
             lag_max: self.cx.broker_config().replication.lag_max,
             followers_serve: self.cx.broker_config().replication.followers_serve,
         };
+        let corrected = self.cx.corrected.load();
         for (index, state) in (0..).zip(&topic.partitions) {
             let Some(partition) = held.partition(index) else { continue };
-            let applied = Applied { state: Arc::clone(state), image: Arc::clone(image), me, rules };
+            let state = match &*corrected {
+                Some(corrected) => corrected.role_state(topic.id, index, state),
+                None => Arc::clone(state),
+            };
+            let applied = Applied { state, image: Arc::clone(image), me, rules };
             if partition.apply(&applied) {
                 begin_in_background(partition);
             }
-            self.broker.replicas.fetchers.follow(partition, state);
+            self.broker.replicas.fetchers.follow(partition, &applied.state);
         }
     }
 }

@@ -20,9 +20,9 @@ use crate::broker::admin::topics::not_found;
 use crate::broker::controller::rebalance_preview;
 use crate::broker::errors::ApiError;
 use crate::broker::reports::why;
-use crate::broker::{Broker, tiering};
+use crate::broker::{Broker, links, tiering};
 use crate::client::reports::{
-    DELETED_TOPICS_ENTRY, NODES_ENTRY, PREVIEW_ENTRY, PROBLEMS_ENTRY, RESTORED_LOGS_ENTRY,
+    DELETED_TOPICS_ENTRY, LINK_ENTRY, NODES_ENTRY, PREVIEW_ENTRY, PROBLEMS_ENTRY, RESTORED_LOGS_ENTRY,
     RESTORED_REPLICAS_ENTRY, STATUS_ENTRY, STRAYS_ENTRY, TIERS_ENTRY, WARNINGS_ENTRY, WHY_ENTRY,
 };
 use crate::config::key::Kind;
@@ -41,6 +41,9 @@ impl AsyncApi for DescribeConfigsRequest {
         let mut results = Vec::with_capacity(self.resources.len());
         for resource in &self.resources {
             let described = async {
+                if let Some(report) = link_report(&context, &access, resource) {
+                    return Ok(vec![report]);
+                }
                 let rows = rows(&context, &access, resource, &reports)?;
                 let wanted = rows.into_iter().filter(|row| is_asked(resource, row.name));
                 let mut entries: Vec<_> = wanted.map(|row| entry(row, synonyms, documentation)).collect();
@@ -57,6 +60,20 @@ impl AsyncApi for DescribeConfigsRequest {
         }
         DescribeConfigsResponse::default().with_results(results)
     }
+}
+
+/// The response to another broker's probe of its link, if `resource` is one.
+fn link_report(
+    context: &RequestContext,
+    access: &Access,
+    resource: &DescribeConfigsResource,
+) -> Option<DescribeConfigsResourceResult> {
+    let [name] = resource.configuration_keys.as_deref()? else { return None };
+    let probe = serde_json::from_str(name.strip_prefix(LINK_ENTRY)?).ok()?;
+    access.cluster(Operation::ClusterAction).ok()?;
+
+    let report = serde_json::to_string(&links::respond(&context.broker.cx, &probe)).ok()?;
+    Some(read_only((name.to_string(), report)))
 }
 
 /// What this broker reports about itself, as far as the request asks for it.

@@ -29,7 +29,7 @@ impl Api for DescribeTopicPartitionsRequest {
     const VERSIONS: Versions = 0..=0;
 
     fn handle(self, context: RequestContext, access: Access) -> MaybeFuture<Self::Response> {
-        let image = context.broker.image();
+        let image = context.broker.cx.image_for_clients();
         let most = context.broker.broker_config().max_request_partition_size_limit.max(1);
         let limit = usize::try_from(self.response_partition_limit.clamp(1, most)).unwrap_or(1);
         let (cursor, start) =

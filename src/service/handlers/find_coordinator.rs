@@ -14,6 +14,7 @@ use ketcd_base::debug;
 
 use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{Api, RequestContext, Versions};
+use super::dispatch::reply::CloseReason;
 use super::dispatch::wire::{NONE, broker_id, endpoint_of, text};
 use crate::broker::errors::ApiError;
 use crate::coordinator::runtime::AnyCoordinator;
@@ -55,6 +56,12 @@ impl Api for FindCoordinatorRequest {
             let created = context.broker.coordinators.ensure_coordinator_topic(&coordinator).await;
             find(&context, &coordinator, keys, &created)
         }))
+    }
+
+    fn then_close(context: &RequestContext, response: &Self::Response) -> Option<CloseReason> {
+        let has_errors =
+            response.error_code != 0 || response.coordinators.iter().any(|one| one.error_code != 0);
+        context.close_if_outdated(has_errors)
     }
 }
 

@@ -4,6 +4,7 @@
 //!   authorized operations, v10 topic ids (KIP-516), v13 top-level error (KIP-1102).
 //! - The response waits up to 100 ms while the leader of a requested partition is dead and its successor is being elected. It lists a dead
 //!   broker for some seconds: see `broker::election::suspected`.
+//! - A broker that has lost etcd names the leaders that other brokers know: see [`crate::replication::deposed`].
 //! - A topic that does not exist is created if the client and `auto.create.topics.enable` allow it, and the response waits for that. The
 //!   number of new topics is limited ([`crate::broker::admin::auto_create`]): the others are unknown until the client asks again.
 
@@ -61,7 +62,7 @@ fn handle(mut request: MetadataRequest, context: RequestContext, access: Access)
     if let Some(topics) = &mut request.topics {
         keep_first(topics, |topic| (topic.name.clone(), topic.topic_id));
     }
-    let image = context.broker.image();
+    let image = context.broker.cx.image_for_clients();
     let query = Query { context: &context, access: &access, request: &request, image: &image };
     let (missing, asked) = (query.missing_topics(), query.topics_asked());
     let leaders = context.broker.elections.replaceable_leaders(asked.as_deref());
@@ -76,7 +77,7 @@ fn handle(mut request: MetadataRequest, context: RequestContext, access: Access)
         });
         let failed: BTreeMap<_, _> =
             created.buffer_unordered(CONCURRENT_CREATES).filter_map(std::future::ready).collect().await;
-        let image = context.broker.image();
+        let image = context.broker.cx.image_for_clients();
         Query { context: &context, access: &access, request: &request, image: &image }.encode(&failed)
     }))
 }
@@ -92,7 +93,8 @@ fn frame(context: &RequestContext, encoded: Encoded, pause: Duration) -> Result<
         body.advance(size_of::<i32>());
     }
     writer.pieces(&[body]);
-    Ok(Response { chunks: writer.finish_frame(), pause, ..Response::default() })
+    let then_close = context.close_if_outdated(!errors.is_empty());
+    Ok(Response { chunks: writer.finish_frame(), then_close, pause, ..Response::default() })
 }
 
 /// Creates a topic on request. An internal topic is created with the settings that its coordinator needs.

@@ -120,7 +120,7 @@ fn acknowledgement(context: &RequestContext, acks: i16, timeout_ms: i32) -> Acks
     Acks {
         all_within: (acks == ACKS_ALL).then_some(within),
         role_timeout: within.clamp(ROLE_TIMEOUT_MIN, Acks::ROLE_TIMEOUT_MAX),
-        lease_over: !serves_when_fenced && context.broker.cx.metadata.is_fenced(),
+        lease_over: !serves_when_fenced && context.broker.cx.may_be_deposed(),
     }
 }
 

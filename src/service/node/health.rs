@@ -8,8 +8,10 @@ use futures_util::future::BoxFuture;
 
 use super::metrics;
 use crate::broker::Broker;
+use crate::broker::links::deposed;
 use crate::metadata::WaitReason;
 use crate::metadata::image::{ClusterImage, PartitionImage};
+use crate::replication::deposed::Outdated;
 use crate::server::Server;
 use crate::server::http::{AdminSource, Check, Probe, VersionInfo};
 use crate::telemetry::metrics::{ScrapeRegistration, on_scrape};
@@ -94,6 +96,12 @@ impl Serving {
         Some(Check::new("replicas", false, format!("{behind} are not in sync yet since the start")))
     }
 
+    /// New clients should not begin with a broker that the cluster has left behind. An outage of etcd for all brokers fails no probe.
+    fn left_behind(&self) -> Option<Check> {
+        let why = self.broker.cx.outdated().filter(|why| *why != Outdated::Behind)?;
+        Some(Check::new("metadata", false, deposed::describe(why)))
+    }
+
     /// A warning while requests wait for memory. The probe still passes: otherwise hostile clients could make a broker unready for all
     /// others.
     fn request_memory(&self) -> Option<Check> {
@@ -147,6 +155,7 @@ impl AdminSource for Health {
             let mut checks = vec![serving.live().await];
             if probe == Probe::Ready {
                 checks.extend(serving.catching_up());
+                checks.extend(serving.left_behind());
                 checks.extend(serving.problems());
                 checks.extend(serving.request_memory());
                 checks.extend(serving.directories());

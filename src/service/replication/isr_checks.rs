@@ -43,6 +43,13 @@ impl PartitionSet {
         }
     }
 
+    /// Waits until the set has a partition. Only one task may wait for a set.
+    pub async fn until_filled(&self) {
+        while self.partitions.lock().is_empty() {
+            self.added.notified().await;
+        }
+    }
+
     /// The partitions, which stay in the set.
     pub fn all(&self) -> Vec<Arc<Partition>> {
         let mut partitions = self.partitions.lock();
@@ -64,7 +71,7 @@ pub struct IsrCheckQueue {
 }
 
 impl IsrCheckQueue {
-    /// Requests that the newest image is applied again, because a replica went offline or came back online.
+    /// Requests that the newest image is applied again, for example because a replica went offline or came back online.
     pub fn request_roles(&self) {
         self.roles.notify_one();
     }

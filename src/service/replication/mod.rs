@@ -4,17 +4,19 @@
 //! position, truncation), [`election`] (ballots, leadership transfers), [`offline`] (replicas with damaged or offline logs),
 //! [`restored`] (elections after a restore of etcd), [`reassignment`] (replicas that move), [`members`] (ISR and ELR of a record),
 //! [`record`] (its changes), [`replica_selector`] (the replica that consumers read from), [`stop_order`] (brokers that stop together),
-//! [`tiered`] (what a record says about the bucket).
+//! [`tiered`] (what a record says about the bucket), [`links`] (links between brokers), [`deposed`] (a broker that has lost etcd).
 //! Their input is the metadata image and offsets, so the simulation runs the same code. [`partition`] connects them to I/O: it holds
 //! one partition of this broker, its log, its role and the core of that role under one lock.
 //!
 //! Read first: [`leader`], then [`election`], then [`partition`].
 
+pub mod deposed;
 pub mod election;
 pub mod fetch_waiter;
 pub mod follower;
 pub mod isr_checks;
 pub mod leader;
+pub mod links;
 pub mod members;
 pub mod offline;
 pub mod partition;

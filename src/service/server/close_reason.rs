@@ -30,6 +30,8 @@ impl CloseEvent {
 
     pub(super) fn asked_by_handler(reason: &CloseReason) -> Self {
         let (because, hint) = match reason {
+            // The link has its own line in the log.
+            CloseReason::BrokenLink => return Self::quiet(CloseLabel::BrokenLink),
             CloseReason::Malformed(_) => (CloseLabel::BadRequest, "check the client's version and settings"),
             CloseReason::Unsupported { .. } => {
                 (CloseLabel::BadRequest, "use a client that asks for ApiVersions first")

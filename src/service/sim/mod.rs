@@ -1,9 +1,9 @@
 //! A simulated cluster, with a network that loses, delays and repeats messages, and processes that pause, crash and lose data. One thread,
 //! virtual time, everything derived from one seed.
 //!
-//! **The broker's own code** makes the decisions: `leader`, `follower`, `election`, `members`, `replica_selector`, `reassignment`, `restored` and
-//! `offline` of [`crate::replication`]; [`crate::controller::plan`]; the keys, transactions and images of [`crate::metadata`]; a log's
-//! list of leader epochs.
+//! **The broker's own code** makes the decisions: `leader`, `follower`, `election`, `members`, `replica_selector`, `reassignment`, `restored`,
+//! `offline`, `links` and `deposed` of [`crate::replication`]; [`crate::controller::plan`]; the keys, transactions and images of
+//! [`crate::metadata`]; a log's list of leader epochs.
 //!
 //! **Models** stand for all code with I/O. A fault in the code that they stand for is not found here:
 //!

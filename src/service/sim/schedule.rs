@@ -107,6 +107,8 @@ pub fn world_of(seed: u64) -> World {
         .map(|partition| (0..rf).map(|n| BrokerId(1 + (partition + n) % brokers)).collect())
         .collect();
     world = world.partitions(assignment, min_isr);
+    // The other seeds reach the states in which a follower lags for long, or a deposed leader goes on.
+    world.has_probes = seed % 5 >= 3;
     let some = |random: &mut Random, most: u64| if random.chance(50) { random.below(most + 1) } else { 0 };
     world.rates = Rates {
         lost: some(&mut random, 6),

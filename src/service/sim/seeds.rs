@@ -30,6 +30,19 @@ const DETECTION_SEEDS_MAX: u64 = 2_000;
 const FOUND_BY_OPERATORS: [Mutation; 4] =
     [Mutation::E15OnlyEpochs, Mutation::E16NotHeld, Mutation::E17OnlyAssigned, Mutation::E18Deletes];
 
+/// These break no invariant of the checker: they stop clients, or lose records that it does not promise. `scenarios/links.rs` finds them.
+const FOUND_BY_SCENARIOS: [Mutation; 9] = [
+    Mutation::L12BeforeImage,
+    Mutation::L14BelowTwo,
+    Mutation::L14NotResponded,
+    Mutation::L14NoPause,
+    Mutation::L15LeavesIsr,
+    Mutation::L15TakesRecords,
+    Mutation::L15Repeats,
+    Mutation::L16IgnoresEpoch,
+    Mutation::L16LeadsIsolated,
+];
+
 /// The seeded bugs that the simulation must find, each with a seed that is known to find it.
 pub const MUTATIONS: &[(Mutation, u64)] = &[
     (Mutation::E1NoCompare, 1),
@@ -273,7 +286,11 @@ fn list_of_seeded_bugs_is_complete() {
     let (list, _) = list.split_once("\n}").unwrap();
     let names = list.lines().filter_map(|line| line.trim().strip_suffix(','));
     let names: Vec<&str> = names.filter(|name| !name.starts_with("//")).collect();
-    let found: Vec<String> = all_bugs().chain(FOUND_BY_OPERATORS).map(|bug| format!("{bug:?}")).collect();
+    let found: Vec<String> = all_bugs()
+        .chain(FOUND_BY_OPERATORS)
+        .chain(FOUND_BY_SCENARIOS)
+        .map(|bug| format!("{bug:?}"))
+        .collect();
     let missing: Vec<&&str> =
         names.iter().filter(|name| !found.iter().any(|found| found == **name)).collect();
     assert_eq!((names.len(), missing), (found.len(), Vec::new()));

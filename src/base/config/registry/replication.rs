@@ -15,6 +15,9 @@ keys! {
         fetchers: usize = "num.replica.fetchers = 1 (int >=1 high)";
         /// A follower that has not caught up with the leader for this long leaves the ISR.
         lag_max: Duration = "replica.lag.time.max.ms = 30000 (long high)";
+        /// The link to another broker is broken if its host responds to no packet for this long. A leader then removes that follower from
+        /// the ISR, or hands over if too few followers remain. 0: only replica.lag.time.max.ms applies, and health still names the link.
+        link_timeout: Duration = "broker.link.timeout.ms = 1500 (int >=0 ketcd see=replica.lag.time.max.ms)";
         /// Minimum size of a follower's fetch response. With less data, the leader waits up to replica.fetch.wait.max.ms.
         fetch_min_bytes: i32 = "replica.fetch.min.bytes = 1 (int high)";
         /// Maximum bytes per partition in a follower's fetch response.

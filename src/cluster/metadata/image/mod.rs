@@ -173,7 +173,7 @@ impl ClusterImage {
         self.topics.get(&topic)?.partition(index)
     }
 
-    fn partition_mut(&mut self, topic: TopicId, index: i32) -> Option<&mut Arc<PartitionImage>> {
+    pub fn partition_mut(&mut self, topic: TopicId, index: i32) -> Option<&mut Arc<PartitionImage>> {
         Arc::make_mut(self.topics.get_mut(&topic)?).partitions.get_mut(usize::try_from(index).ok()?)
     }
 

@@ -2,17 +2,21 @@
 
 pub mod health;
 pub(super) mod image_updates;
+pub mod links;
 pub mod partitions;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
+use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use self::health::Health;
+use self::links::Links;
 use self::partitions::Partitions;
 use super::errors::ApiError;
 use crate::config::{BrokerConfig, Config, Dynamic, TopicConfig};
@@ -20,9 +24,10 @@ use crate::log::LogDirs;
 use crate::metadata::image::{ClusterImage, ConfigEntity, ReplicaCounts, ReplicaEntry, TopicImage};
 use crate::metadata::{Metadata, MetadataError};
 use crate::protocol::error::ErrorCode;
+use crate::replication::deposed::{self, CorrectedImage, Outdated};
 use crate::replication::election::ElectionRules;
 use crate::replication::{Partition, PartitionError};
-use crate::types::{BrokerId, Clock, TopicId, TopicName, TopicPartition};
+use crate::types::{BrokerEpoch, BrokerId, Clock, TopicId, TopicName, TopicPartition};
 
 /// The configuration, metadata, logs and partitions that all parts of a broker use.
 pub struct BrokerContext {
@@ -32,10 +37,15 @@ pub struct BrokerContext {
     pub partitions: Partitions,
     pub clock: Clock,
     pub health: Health,
+    pub links: Arc<Links>,
+    /// Set while this broker knows that its image is outdated.
+    pub(super) corrected: ArcSwapOption<CorrectedImage>,
     /// Cancelled when the broker stops, so that waiting fetches return the records that are available.
     pub(super) stopping: CancellationToken,
     /// Revision of the newest image that [`super::reconcile`] has applied.
     pub(super) applied: watch::Sender<i64>,
+    /// The broker epoch of the newest registration of this process that an applied image has shown.
+    pub(super) applied_registration: AtomicI64,
     pub(super) replica_counts: Mutex<ReplicaCounts>,
     pub(super) broker_count: Mutex<BrokerCount>,
     shared_topic_config: Mutex<Option<SharedTopicConfig>>,
@@ -43,7 +53,10 @@ pub struct BrokerContext {
 
 impl BrokerContext {
     pub fn new(config: Arc<Config>, metadata: Metadata, log_dirs: Arc<LogDirs>, clock: Clock) -> Arc<Self> {
+        let keys = config.broker();
         Arc::new(Self {
+            links: Links::new(keys.replication.link_timeout, keys.etcd.session_ttl, clock.clone()),
+            corrected: ArcSwapOption::empty(),
             config,
             metadata,
             log_dirs,
@@ -52,6 +65,7 @@ impl BrokerContext {
             health: Health::default(),
             stopping: CancellationToken::new(),
             applied: watch::Sender::new(0),
+            applied_registration: AtomicI64::new(0),
             replica_counts: Mutex::default(),
             broker_count: Mutex::default(),
             shared_topic_config: Mutex::default(),
@@ -71,6 +85,27 @@ impl BrokerContext {
     /// The newest image of the cluster.
     pub fn image(&self) -> Arc<ClusterImage> {
         self.metadata.image()
+    }
+
+    /// The image from which clients learn the leaders. Without etcd it has those that other brokers name (rule L16).
+    pub fn image_for_clients(&self) -> Arc<ClusterImage> {
+        self.corrected.load().as_ref().map_or_else(|| self.image(), |corrected| Arc::clone(&corrected.image))
+    }
+
+    /// Why this broker does not trust its image, if it does not.
+    pub fn outdated(&self) -> Option<Outdated> {
+        self.corrected.load().as_ref().map(|corrected| corrected.why)
+    }
+
+    /// Whether other brokers may have taken over what this one leads (rule L12).
+    #[inline]
+    pub fn may_be_deposed(&self) -> bool {
+        // The session stores a new broker epoch before it ends its fence, so the fence is read first.
+        if self.metadata.is_fenced() {
+            return true;
+        }
+        let applied = BrokerEpoch(self.applied_registration.load(Ordering::Acquire));
+        deposed::has_roles_of_ended_session(self.metadata.broker_epoch(), applied)
     }
 
     /// Id and broker epoch of this broker by its own session. The image may show another epoch, or none.
@@ -154,7 +189,7 @@ impl BrokerContext {
     /// The `NotLeader` error for a partition without a replica on this broker, with its current leader. `None` if the partition does not
     /// exist.
     pub fn not_leader_error_by_id(&self, topic: TopicId, index: i32) -> Option<PartitionError> {
-        let image = self.image();
+        let image = self.image_for_clients();
         let topic = image.topic_by_id(topic)?;
         let state = topic.partition(index)?;
         Some(PartitionError::NotLeader {

@@ -116,7 +116,8 @@ impl Coordinators {
         coordinator: &Arc<dyn AnyCoordinator>,
         key: &str,
     ) -> Result<Arc<BrokerImage>, ApiError> {
-        let (image, name) = (self.cx.image(), coordinator.options().topic.name);
+        let image = self.cx.image_for_clients();
+        let name = coordinator.options().topic.name;
         let topic = image.topic(name).ok_or_else(|| no_topic(name, "it does not exist yet"))?;
         let index = coordinator.partition_of(key);
         let leader = topic.partition(index).and_then(|partition| partition.leader);

@@ -14,6 +14,8 @@ use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaEntry, Selecte
 use crate::metadata::txn::partitions::{PartitionChange, Precondition};
 use crate::metadata::{MetadataError, PartitionOutcome};
 use crate::replication::election::{self, LeaderTransfer};
+use crate::replication::links::LinkState;
+use crate::replication::record::PartitionRef;
 use crate::telemetry::events;
 use crate::telemetry::labels::ElectionLabel;
 use crate::types::BrokerId;
@@ -202,10 +204,15 @@ fn hand_overs(
     for topic in led.of(image) {
         let mut min_insync_replicas = None;
         for (index, state) in (0..).zip(&topic.partitions) {
-            let Some(to) = successor(image, state, me) else { continue };
             if changes.len() == HAND_OVERS_MAX {
                 return changes;
             }
+            let Some(to) = successor(image, state, me) else {
+                if !stops {
+                    changes.extend(hand_over_to_eligible(cx, image.at(topic.id, index), me));
+                }
+                continue;
+            };
             let min_insync_replicas = *min_insync_replicas
                 .get_or_insert_with(|| cx.election_rules(image, topic).min_insync_replicas);
             let hand_over = LeaderTransfer {
@@ -219,6 +226,27 @@ fn hand_overs(
         }
     }
     changes
+}
+
+/// Hands over to a replica in the ELR that cannot join the ISR because its link is broken. Others are waited for, so that they get the
+/// records that were written with acks=1.
+fn hand_over_to_eligible(
+    cx: &BrokerContext,
+    at: PartitionRef<'_>,
+    me: ReplicaEntry,
+) -> Option<PartitionChange> {
+    let (topic, state) = at.found()?;
+    if state.elr.iter().any(|entry| cx.links.to(entry.id).state() != LinkState::Broken) {
+        return None;
+    }
+    state.elr.iter().find_map(|entry| {
+        election::hand_over_when_cut_off(
+            at,
+            me,
+            entry.id,
+            cx.election_rules(at.image, topic).min_insync_replicas,
+        )
+    })
 }
 
 /// Returns the broker that takes a partition over from `me`, if `me` leads it under this broker epoch.

@@ -25,9 +25,11 @@ pub struct Failure {
 }
 
 impl Failures {
-    pub fn connection_failed(&mut self, partitions: usize, text: String) {
+    /// Returns for how long connections have failed.
+    pub fn connection_failed(&mut self, partitions: usize, text: String) -> Duration {
         let since = self.connection.as_ref().map_or_else(tokio::time::Instant::now, |failure| failure.since);
         self.connection = Some(Failure { since, partitions, text });
+        since.elapsed()
     }
 
     pub fn forget_connection(&mut self) {

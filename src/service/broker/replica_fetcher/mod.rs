@@ -26,6 +26,7 @@ use tokio::time::Instant;
 
 use self::failures::{Failure, Failures};
 use self::worker::Worker;
+use super::context::links::Links;
 use super::context::partitions::PartitionId;
 use super::peers::address_of;
 use crate::config::ReplicationConfig;
@@ -48,6 +49,7 @@ pub struct Fetchers {
 struct FetcherContext {
     keys: ReplicationConfig,
     security: Arc<ClientSecurity>,
+    links: Arc<Links>,
     me: BrokerId,
     /// The current broker epoch of this broker. Every fetch contains it: positions of an earlier process do not count.
     epoch: AtomicI64,
@@ -115,10 +117,16 @@ struct Changes {
 
 impl Fetchers {
     /// Starts no thread before a partition is followed.
-    pub fn new(me: BrokerId, keys: ReplicationConfig, security: Arc<ClientSecurity>) -> Self {
+    pub fn new(
+        me: BrokerId,
+        keys: ReplicationConfig,
+        security: Arc<ClientSecurity>,
+        links: Arc<Links>,
+    ) -> Self {
         let shared = FetcherContext {
             keys,
             security,
+            links,
             me,
             epoch: AtomicI64::new(-1),
             stopped: Mutex::new(HashSet::new()),
@@ -216,6 +224,11 @@ impl Fetchers {
         task::spawn_on(runtime.handle(), worker.run());
         state.workers.insert((leader, shard), Arc::clone(&inbox));
         inbox
+    }
+
+    /// Makes all workers look at the links to their leaders.
+    pub fn wake(&self) {
+        self.state.lock().workers.values().for_each(|inbox| inbox.changed.notify_one());
     }
 
     /// The failures that have lasted for at least `time`.

@@ -4,13 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ketcd_base::debug;
+use ketcd_base::{debug, warn};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::Replicas;
 use super::offline::{self, RETRY_AFTER};
+use super::{Replicas, links};
 use crate::broker::context::BrokerContext;
 use crate::broker::context::health::LASTING;
 use crate::metadata::PartitionOutcome;
@@ -18,6 +18,7 @@ use crate::metadata::image::{ClusterImage, ReplicaEntry};
 use crate::metadata::txn::partitions::PartitionChange;
 use crate::replication::{Partition, PartitionSet};
 use crate::telemetry::events;
+use crate::telemetry::labels::ElectionLabel;
 use crate::types::{LeaderEpoch, task};
 
 /// Bounds of the interval at which partitions are checked for followers that lag.
@@ -31,7 +32,10 @@ const IDLE_PAUSE: Duration = Duration::from_secs(1);
 /// Runs until `stop`.
 pub async fn run(replicas: Arc<Replicas>, stop: CancellationToken) {
     let checks = Checks { replicas, again: PartitionSet::default(), batches: TaskTracker::new() };
-    stop.run_until_cancelled(async { tokio::join!(checks.of_busy(), checks.of_idle()) }).await;
+    let writes = links::watch_writes(&checks.replicas.cx, &checks.again);
+    let changes = links::follow_changes(&checks.replicas);
+    stop.run_until_cancelled(async { tokio::join!(checks.of_busy(), checks.of_idle(), writes, changes) })
+        .await;
     checks.batches.close();
     checks.batches.wait().await;
 }
@@ -110,8 +114,13 @@ impl Checks {
 type SentChange = (Arc<Partition>, Option<LeaderEpoch>, PartitionChange);
 
 fn take_changes(cx: &BrokerContext, partitions: &[Arc<Partition>]) -> Vec<SentChange> {
-    let (image, me) = (cx.image(), cx.replica_entry());
+    let image = cx.image();
+    let me = cx.replica_entry();
+    let links = cx.links.table();
     let take = |partition: &Arc<Partition>| {
+        if cx.links.has_early_reactions() {
+            partition.observe_links(&links, &image);
+        }
         let (change, epoch) = match partition.take_isr_change(&image) {
             Some((change, epoch)) => (change, Some(epoch)),
             None => (partition.next_tier_change(&image, me)?, None),
@@ -127,6 +136,7 @@ async fn send(cx: Arc<BrokerContext>, taken: Vec<SentChange>) {
     let moves: Vec<_> = taken.iter().map(|(.., change)| moves(&image, change)).collect();
     let changes = taken.iter().map(|(.., change)| change.clone()).collect();
     let outcomes = cx.metadata.change_partitions(changes).await;
+    report_hand_overs(&taken, &outcomes);
     let mut again = Vec::new();
     for (((partition, epoch, change), outcome), (left, joined)) in taken.into_iter().zip(&outcomes).zip(moves)
     {
@@ -147,6 +157,20 @@ async fn send(cx: Arc<BrokerContext>, taken: Vec<SentChange>) {
         for partition in again {
             partition.request_isr_check();
         }
+    }
+}
+
+fn report_hand_overs(taken: &[SentChange], outcomes: &[PartitionOutcome]) {
+    let mut partitions = 0_usize;
+    for ((_, epoch, change), outcome) in taken.iter().zip(outcomes) {
+        let ends_epoch = epoch.is_some_and(|epoch| epoch != change.value.value.leader_epoch);
+        if ends_epoch && matches!(outcome, PartitionOutcome::Written(_)) {
+            events::elected(ElectionLabel::LeaderTransfer);
+            partitions += 1;
+        }
+    }
+    if partitions > 0 {
+        warn!(partitions, "handed leaderships over: this broker reaches too few of their replicas");
     }
 }
 

@@ -2,6 +2,7 @@
 
 pub mod failed_disks;
 pub mod isr;
+mod links;
 mod offline;
 pub mod removal;
 pub mod repair;
@@ -37,8 +38,12 @@ impl Replicas {
         coordinators: Arc<Coordinators>,
         share_groups: Arc<ShareGroups>,
     ) -> Arc<Self> {
-        let fetchers =
-            Fetchers::new(cx.id(), cx.broker_config().replication.clone(), Arc::clone(&peers.security));
+        let fetchers = Fetchers::new(
+            cx.id(),
+            cx.broker_config().replication.clone(),
+            Arc::clone(&peers.security),
+            Arc::clone(&cx.links),
+        );
         fetchers.set_copy_rate(cx.config.copy_rate(&Dynamic::default()));
         Arc::new(Self {
             cx,

@@ -99,7 +99,7 @@ impl ShareGroups {
                 taken.into_iter().map(|(topic, request, sender)| ((topic, request), sender)).unzip();
             let request = AtLatestVersion(Q::request(group.clone(), by_topic(partitions)));
             if let Ok(Ok(response)) =
-                tokio::time::timeout(limit, self.peers.ask_broker(channel.to, &request)).await
+                tokio::time::timeout(limit, self.peers.ask_leader(channel.to, &request)).await
             {
                 let responses = Q::responses(response).into_iter().flat_map(|(_, responses)| responses);
                 // The task that asked may have ended.

@@ -152,7 +152,7 @@ impl ShareGroups {
             let acks = Acks {
                 all_within: Some(TIMEOUT),
                 role_timeout: TIMEOUT,
-                lease_over: self.cx.metadata.is_fenced(),
+                lease_over: self.cx.may_be_deposed(),
             };
             let partition = self.cx.replica(topic.name.as_str(), index)?;
             partition.append_as_leader(batch, acks, AppendOptions::default()).await?;
@@ -165,7 +165,7 @@ impl ShareGroups {
             .with_partition_data(vec![partition]);
         let request = ProduceRequest::default().with_acks(-1).with_timeout_ms(TIMEOUT_MS.into());
         let response =
-            self.peers.ask_broker(leader, &AtLatestVersion(request.with_topic_data(vec![data]))).await.ok();
+            self.peers.ask_leader(leader, &AtLatestVersion(request.with_topic_data(vec![data]))).await.ok();
         let reply = response.and_then(|mut response| response.responses.pop()?.partition_responses.pop());
         let reply = reply
             .ok_or_else(|| ApiError::invalid(format!("its leader, broker {leader}, does not respond")))?;

@@ -30,7 +30,7 @@ impl Transactions {
             self.coordinators.transaction.ask(&add.id.clone(), add).await?
         } else {
             let request = AddPartitionsToTxn { transactions: vec![add], ..AddPartitionsToTxn::default() };
-            let response = self.peers.ask_broker(at, &AtLatestVersion(request)).await;
+            let response = self.peers.ask_leader(at, &AtLatestVersion(request)).await;
             response.map_or(ErrorCode::CoordinatorNotAvailable, |response| first_error(&response))
         };
         if code.is_none() { Ok(()) } else { Err(code) }

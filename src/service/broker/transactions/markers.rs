@@ -146,7 +146,7 @@ impl Transactions {
         };
         let request = WriteTxnMarkers { markers: vec![marker] };
         let response = tokio::select! {
-            response = self.peers.ask_broker(leader, &request) => response,
+            response = self.peers.ask_leader(leader, &request) => response,
             // Another broker leads now: it needs the markers.
             () = self.until_leader_changes(leader, &partitions) => return partitions,
         };

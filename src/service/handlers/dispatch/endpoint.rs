@@ -20,6 +20,7 @@ use crate::protocol::codec::message::FRAME_BYTES;
 use crate::protocol::codec::message::ResponseFields;
 use crate::protocol::codec::writer::Writer;
 use crate::protocol::error::ErrorCode;
+use crate::replication::deposed::Outdated;
 use crate::security::Principal;
 use crate::telemetry::metrics;
 use crate::types::{MaybeFuture, shortened};
@@ -68,6 +69,15 @@ impl RequestContext {
         info!(who, api, %operation, resource = %kind, name = name.as_ref(), kept_back, "a request was denied");
     }
 
+    /// Whether the connection ends after a response that names leaders, because the client should ask a broker with newer metadata (rule
+    /// L16).
+    pub fn close_if_outdated(&self, has_errors: bool) -> Option<CloseReason> {
+        let is_isolated = self.broker.cx.outdated()? == Outdated::Isolated;
+        // Commands go on to ask this broker for its problems.
+        let is_ketcd = self.client_id.as_ref().is_some_and(|id| id.starts_with("ketcd"));
+        ((is_isolated || has_errors) && !is_ketcd).then_some(CloseReason::BrokenLink)
+    }
+
     /// The configuration of the listener that accepted the connection.
     pub fn listener(&self) -> Option<&ListenerConfig> {
         let listeners = &self.broker.broker_config().listeners;
@@ -86,6 +96,11 @@ pub trait Api: Request<Response: ResponseFields + Send + 'static> + 'static {
     /// Handles the request as far as `access` allows it. Runs in the order of the connection and must not block; the returned future need
     /// not run in order.
     fn handle(self, context: RequestContext, access: Access) -> MaybeFuture<Self::Response>;
+
+    /// Why the connection is closed after this response.
+    fn then_close(_: &RequestContext, _: &Self::Response) -> Option<CloseReason> {
+        None
+    }
 }
 
 /// An [`Api`] whose response always waits, e.g. for etcd or a disk.
@@ -165,7 +180,8 @@ impl<R: Api> RawApi for R {
         let request: R = decode(&context, body)?;
         let finish = |context: &RequestContext, mut response, pause| {
             let pause = throttled(&mut response, pause);
-            Ok(Response { pause, ..encode::<R>(context, &response)?.into() })
+            let then_close = R::then_close(context, &response);
+            Ok(Response { then_close, pause, ..encode::<R>(context, &response)?.into() })
         };
         Ok(handled(context, <R as Request>::KEY, |context, access| request.handle(context, access), finish))
     }

@@ -6,6 +6,7 @@ pub mod in_process;
 pub(super) mod outcome;
 pub(super) mod quotas;
 pub mod refused_batches;
+mod relay;
 pub mod reply;
 pub mod service;
 pub(super) mod wire;

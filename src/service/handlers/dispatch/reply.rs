@@ -117,6 +117,9 @@ pub enum CloseReason {
     /// Produce with acks=0 failed: closing the connection is the only way to report it (as in Kafka).
     #[error("produce with acks=0 failed: {0}")]
     SilentProduceFailed(String),
+    /// Clients prefer an open connection, so they would ask this broker again.
+    #[error("this broker has a broken link, and another one may know better")]
+    BrokenLink,
 }
 
 /// Handles the requests that the server receives. Each call gets one frame, without its length prefix. Calls of a connection are made in

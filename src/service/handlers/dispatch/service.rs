@@ -8,6 +8,7 @@ use bytes::Bytes;
 use kafka_protocol::messages::ApiKey;
 
 use super::endpoint::{RequestContext, malformed};
+use super::relay;
 use super::reply::{CloseReason, Concurrency, Connection, Reply, Service};
 use crate::broker::Broker;
 use crate::handlers::{api_versions, find, sasl_authenticate};
@@ -67,6 +68,9 @@ impl BrokerService {
         }
         if checked.trailing_bytes > 0 {
             events::TRAILING_BYTES_REQUESTS.count();
+        }
+        if let Some(to) = relay::destination(&context, endpoint.key) {
+            return Ok(relay::forward(context, to, endpoint.key, body));
         }
         (endpoint.call)(context, body)
     }

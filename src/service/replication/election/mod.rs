@@ -15,6 +15,9 @@ use super::members;
 pub use super::members::is_leaderless;
 use crate::metadata::txn::partition_ref::PartitionRef;
 
+/// The end of the reason for a hand-over under rule L15. The successor reads it, so it must stay the same in later versions.
+const CUT_OFF: &str = " reaches too few replicas";
+
 /// Why a candidate may become leader (rule U1), best first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ElectionReason {
@@ -210,12 +213,50 @@ pub struct LeaderTransfer<'a> {
 
 /// Computes the change that transfers a leadership; `None` if [`LeaderTransfer::to`] cannot take over in `image`, or leads already.
 pub fn hand_over(at: PartitionRef<'_>, hand_over: LeaderTransfer<'_>) -> Option<PartitionChange> {
-    let LeaderTransfer { to, sender, leaving, min_insync_replicas, why } = hand_over;
-    let (image, (_, state)) = (at.image, at.found()?);
-    let leads_already = state.leader.is_some_and(|leader| leader.id == to && image.is_registered(leader));
-    if leads_already || !may_take_over(image, state, to) {
+    let (_, state) = at.found()?;
+    let to = hand_over.to;
+    let leads_already = state.leader.is_some_and(|leader| leader.id == to && at.image.is_registered(leader));
+    if leads_already || !may_take_over(at.image, state, to) {
         return None;
     }
+    transfer(at, hand_over)
+}
+
+/// Computes the change by which the leader `me` hands over to a member of the ISR or ELR that it may not reach (rule L15).
+pub fn hand_over_when_cut_off(
+    at: PartitionRef<'_>,
+    me: ReplicaEntry,
+    to: BrokerId,
+    min_insync_replicas: usize,
+) -> Option<PartitionChange> {
+    let (_, state) = at.found()?;
+    let mut members = state.isr.iter().chain(&state.elr);
+    let is_intact =
+        members.any(|entry| entry.id == to && at.image.replica_data(*entry) == ReplicaData::Intact);
+    if state.leader != Some(me)
+        || !is_intact
+        || !state.replicas.contains(&to)
+        || !accepts_leadership(at.image, to)
+    {
+        return None;
+    }
+
+    let why = format!("broker {}{CUT_OFF}", me.id);
+    let leaving = mutated(Mutation::L15LeavesIsr).then_some(me.id);
+    let sender = Precondition::BrokerEpochCurrent(me);
+    transfer(at, LeaderTransfer { to, sender, leaving, min_insync_replicas, why: &why })
+}
+
+/// The broker that wrote `state` with [`hand_over_when_cut_off`].
+pub fn cut_off_predecessor(state: &PartitionImage) -> Option<BrokerId> {
+    state.why.strip_suffix(CUT_OFF)?.strip_prefix("broker ")?.parse().ok().map(BrokerId)
+}
+
+/// The change for a transfer to a replica that has all committed records. One from the ELR joins the ISR, as with a ballot.
+fn transfer(at: PartitionRef<'_>, transfer: LeaderTransfer<'_>) -> Option<PartitionChange> {
+    let LeaderTransfer { to, sender, leaving, min_insync_replicas, why } = transfer;
+    let image = at.image;
+    let (_, state) = at.found()?;
     let (leader, unchanged) = members::registered(image.brokers.get(&to)?);
     let min_isr = members::min_isr_of(min_insync_replicas, state);
     let remains = |entry: &&ReplicaEntry| {
@@ -223,7 +264,8 @@ pub fn hand_over(at: PartitionRef<'_>, hand_over: LeaderTransfer<'_>) -> Option<
             && state.replicas.contains(&entry.id)
             && image.replica_data(**entry) != ReplicaData::MaybeLost
     };
-    let isr: Vec<ReplicaEntry> = state.isr.iter().filter(remains).copied().collect();
+    let joining = state.elr.iter().filter(|entry| entry.id == to);
+    let isr: Vec<ReplicaEntry> = state.isr.iter().chain(joining).filter(remains).copied().collect();
     let elr = members::next_elr(image, state, &isr, min_isr);
     let mut preconditions = vec![unchanged];
     preconditions.extend(members::sender(sender));

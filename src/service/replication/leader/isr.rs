@@ -7,7 +7,7 @@ use crate::metadata::PartitionOutcome;
 use crate::metadata::image::{ClusterImage, ReplicaData, ReplicaEntry};
 use crate::metadata::txn::partition_ref::PartitionRef;
 use crate::metadata::txn::partitions::{PartitionChange, Precondition};
-use crate::replication::members;
+use crate::replication::{election, members};
 use crate::types::mutation::{Mutation, mutated};
 use crate::types::{BrokerEpoch, BrokerId, PartitionEpoch};
 
@@ -15,7 +15,10 @@ impl Leader {
     /// Whether this follower can now join the ISR. Cheap: called after every fetch.
     pub fn may_grow(&self, id: BrokerId) -> bool {
         let near = |follower: &Follower| {
-            !follower.in_isr && follower.may_join && self.has_joining_position(follower)
+            !follower.in_isr
+                && follower.may_join
+                && self.has_joining_position(follower)
+                && !self.waits_for_link(follower)
         };
         self.in_flight.is_none() && self.pending.is_none() && self.follower(id).is_some_and(near)
     }
@@ -40,10 +43,10 @@ impl Leader {
         }
     }
 
-    /// The next change of the record that this leader needs, if any: members that leave (rule L6), followers that join (rule L5), the
-    /// end of the recovery (rule L13), the removal of the ELR (rule U2), or a write that settles an unknown outcome (rule E9). The
-    /// caller reports the change as sent ([`Leader::sent`]) and later its outcome ([`Leader::outcome`]). `image` must contain the
-    /// record that was observed last. `None` while an outcome is outstanding.
+    /// The next change of the record that this leader needs, if any: a hand-over (rule L15), members that leave (rules L6, L14), followers
+    /// that join (rule L5), the end of the recovery (rule L13), the removal of the ELR (rule U2), or a write that settles an unknown
+    /// outcome (rule E9). The caller reports the change as sent ([`Leader::sent`]) and later its outcome ([`Leader::outcome`]). `image`
+    /// must contain the record that was observed last. `None` while an outcome is outstanding.
     pub fn propose(&self, at: PartitionRef<'_>, now: Duration) -> Option<PartitionChange> {
         let image = at.image;
         let waits =
@@ -58,15 +61,18 @@ impl Leader {
         if shown.partition_epoch != self.committed.partition_epoch || shown.leader_epoch != self.epoch {
             return None;
         }
+        if let Some(hand_over) = self.hand_over {
+            return election::hand_over_when_cut_off(
+                at,
+                self.me,
+                hand_over.to,
+                self.rules.min_insync_replicas,
+            );
+        }
+
         let mut preconditions = vec![Precondition::BrokerEpochCurrent(self.me)];
         let mut reasons: Vec<String> = Vec::new();
-        let mut isr: Vec<ReplicaEntry> = Vec::new();
-        for entry in &self.committed.isr {
-            match self.removal_reason(*entry, image, now) {
-                Some(why) => reasons.push(format!("{} leaves: {why}", entry.id)),
-                None => isr.push(*entry),
-            }
-        }
+        let mut isr = self.remaining_members(image, now, &mut reasons);
         preconditions.extend(members::intact(
             isr.iter().filter(|entry| entry.id != self.me.id || entry.epoch != self.me.epoch),
         ));
@@ -114,6 +120,27 @@ impl Leader {
         })
     }
 
+    /// The members that stay in the ISR. Adds to `reasons` why the others leave.
+    fn remaining_members(
+        &self,
+        image: &ClusterImage,
+        now: Duration,
+        reasons: &mut Vec<String>,
+    ) -> Vec<ReplicaEntry> {
+        let mut isr = Vec::new();
+        for entry in &self.committed.isr {
+            match self.removal_reason(*entry, image, now) {
+                Some(why) => reasons.push(format!("{} leaves: {why}", entry.id)),
+                None => isr.push(*entry),
+            }
+        }
+
+        while let Some(place) = isr.iter().position(|entry| self.leaves_early(entry.id, &isr)) {
+            reasons.push(format!("{} leaves: its link to the leader is broken", isr.remove(place).id));
+        }
+        isr
+    }
+
     /// Why an entry is removed from the ISR; `None` if it stays. The leader itself stays (rule L6).
     fn removal_reason(
         &self,
@@ -145,7 +172,7 @@ impl Leader {
     fn joining_epoch(&self, id: BrokerId, follower: &Follower, image: &ClusterImage) -> Option<BrokerEpoch> {
         let registered = follower.registered?;
         let current = image.brokers.get(&id).is_some_and(|live| live.epoch == registered);
-        if !follower.may_join || !current {
+        if !follower.may_join || !current || self.waits_for_link(follower) {
             return None;
         }
         self.has_joining_position(follower).then_some(registered)

@@ -5,14 +5,17 @@
 //! clock ([`Clock::elapsed`](crate::types::Clock::elapsed)). There is one value per led partition and leader epoch.
 
 mod isr;
+mod links;
 #[cfg(test)]
 mod tests;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::members;
+pub use self::links::HandOver;
+use super::links::LinkTable;
 use super::replica_selector::ReplicaView;
+use super::{election, members};
 use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaData, ReplicaEntry};
 use crate::types::mutation::{Mutation, mutated};
 use crate::types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch};
@@ -64,6 +67,11 @@ pub struct Leader {
     in_flight: Option<PartitionEpoch>,
     /// All replicas except the leader, by id. A map would need ten times the memory for two entries.
     followers: Vec<Follower>,
+    /// `None` while the early reactions to broken links are off.
+    links: Option<Arc<LinkTable>>,
+    hand_over: Option<HandOver>,
+    /// The last leader, if it handed over because of broken links, until it fetches or has left the ISR.
+    cut_off_predecessor: Option<BrokerId>,
 }
 
 /// A change of the ISR that is not complete (rule L4): one at a time.
@@ -136,6 +144,9 @@ impl Leader {
             pending: None,
             in_flight: None,
             followers: Vec::with_capacity(committed.replicas.len()),
+            links: None,
+            hand_over: None,
+            cut_off_predecessor: election::cut_off_predecessor(committed),
         };
         leader.update_followers(image, now);
         if mutated(Mutation::L1NoReset) {
@@ -368,6 +379,7 @@ impl Leader {
             if let Some(log_end) = follower.log_end
                 && (follower.may_join || mutated(Mutation::L3IneligibleHolds))
                 && follower.is_caught_up(now, self.rules.lag_max)
+                && !self.waits_for_link(follower)
             {
                 lowest = lowest.min(log_end);
             }

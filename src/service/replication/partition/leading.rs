@@ -17,6 +17,7 @@ use crate::protocol::records::batch::ProducedBatch;
 use crate::replication::fetch_waiter::Readable;
 use crate::replication::follower::{self, FetchPosition};
 use crate::replication::leader::Leader;
+use crate::replication::links::LinkTable;
 use crate::types::mutation::{Mutation, mutated};
 use crate::types::{BrokerId, LeaderEpoch, MaybeFuture, Offset, PartitionEpoch};
 
@@ -203,7 +204,8 @@ impl Partition {
         Some((appended, epoch))
     }
 
-    /// Refuses an append to a replicated partition if too few replicas are in sync (rule L7) or an expired lease makes it unsafe (rule L12).
+    /// Refuses an append to a replicated partition if too few replicas are in sync (rule L7), or if the next leader would not have
+    /// its records (rules L12, L15).
     fn check_replicas(&self, leader: &Leader, acks: Acks) -> Result<(), PartitionError> {
         if acks.lease_over && !mutated(Mutation::E6NoDeadline) {
             // Another broker may lead already. Records that need all in-sync replicas in this epoch are still safe, unless this
@@ -212,6 +214,9 @@ impl Partition {
             if acks.all_within.is_none() || alone {
                 return Err(self.not_leader(&Role::Leader { epoch: leader.epoch }));
             }
+        }
+        if acks.all_within.is_none() && leader.refuses_unreplicated_writes() {
+            return Err(self.not_leader(&Role::Leader { epoch: leader.epoch }));
         }
         if acks.all_within.is_some() && !leader.has_min_isr() {
             return Err(PartitionError::NotEnoughReplicas {
@@ -347,9 +352,9 @@ impl Partition {
                 self.committed.notify_waiters();
             }
             self.advance(leader);
-            let may_grow = leader.may_grow(from.id);
+            let may_change = leader.may_grow(from.id) || leader.waits_to_remove_predecessor();
             drop(active);
-            if may_grow {
+            if may_change {
                 self.request_isr_check();
             }
         }
@@ -366,6 +371,16 @@ impl Partition {
     pub fn is_idle(&self) -> bool {
         let is_leader_at_rest = self.with_leader(Leader::is_idle).unwrap_or(true);
         is_leader_at_rest && !self.has_appends.load(Ordering::Relaxed) && self.offline_state().is_none()
+    }
+
+    /// Passes the state of this broker's links to the leader, before [`Partition::take_isr_change`].
+    pub fn observe_links(&self, links: &Arc<LinkTable>, image: &ClusterImage) {
+        let assigned = self.assigned.read();
+        if let ActiveRole::Leader(leader) = &mut *self.active.lock() {
+            leader.observe_links(links, assigned.hand_over.as_deref().copied(), image, self.clock.elapsed());
+            // A follower that was about to join may have held the high watermark back.
+            self.advance(leader);
+        }
     }
 
     /// Returns the next change of the record that this leader needs, if any, and marks it as sent.

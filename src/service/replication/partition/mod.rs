@@ -29,7 +29,7 @@ pub use roles::Applied;
 use super::fetch_waiter::{FetchWaiter, FetchWaiters, PartitionKey};
 use super::follower::EpochLog;
 use super::isr_checks::IsrCheckQueue;
-use super::leader::{Leader, UnsettledChange};
+use super::leader::{HandOver, Leader, UnsettledChange};
 use super::offline::OfflineReason;
 use super::traffic::Traffic;
 use crate::log::{AppendInfo, Log, Missing};
@@ -126,6 +126,8 @@ struct Assigned {
     offline_state: Option<offline::OfflineReplica>,
     /// An ISR change with an unknown outcome from the last leadership. It still counts if this broker leads again in the same epoch.
     unsettled: Option<Box<UnsettledChange>>,
+    /// The last hand-over because of broken links, which is not repeated for the same failure (rule L15).
+    hand_over: Option<Box<HandOver>>,
 }
 
 /// What this replica does in the epoch of [`Assigned::role`]. The leader's state is boxed because it is large and most replicas follow.
@@ -192,6 +194,7 @@ impl Partition {
                     last_begun: LeaderEpoch(-1),
                     offline_state: None,
                     unsettled: None,
+                    hand_over: None,
                 }),
                 active: Mutex::new(ActiveRole::Starting(Start::default())),
                 committed: Notify::new(),

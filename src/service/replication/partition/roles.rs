@@ -169,6 +169,9 @@ impl Partition {
         let before = std::mem::replace(&mut *self.active.lock(), ActiveRole::Starting(start));
         if let ActiveRole::Leader(leader) = before {
             assigned.unsettled = leader.unsettled().map(Box::new);
+            if let Some(hand_over) = leader.hand_over() {
+                assigned.hand_over = Some(Box::new(hand_over));
+            }
         }
         assigned.role = role;
         drop(assigned);

@@ -49,9 +49,8 @@ impl Process {
                 changes.extend(change.map(|change| (change, Purpose::TakeOffline)));
                 continue;
             }
-            if let Some(change) = replica.propose(&image, context) {
-                let epoch = change.value.value.leader_epoch;
-                changes.push((change, Purpose::Isr(epoch)));
+            if let Some(change) = replica.propose(&image, &self.links, context) {
+                changes.push((change, Purpose::Isr(replica.leading().unwrap().epoch)));
             }
             let may = !replica.is_rolled_back(replica.seen.0);
             if let Some(ballot) = campaign(&image, replica, me, rules, now).filter(|_| may) {
@@ -127,6 +126,9 @@ impl Process {
                 .or_insert_with(|| Replica::new(partition, Log::default(), ready_at));
             if replica.is_ready(now) {
                 let rules = context.topic.rules();
+                let corrected =
+                    self.corrected.as_ref().map(|corrected| corrected.role_state(topic.id, partition, state));
+                let state = corrected.as_ref().unwrap_or(state);
                 let applied = Applied { state, image: &image, me, rules, now: duration(now) };
                 replica.apply(&applied, context);
             }

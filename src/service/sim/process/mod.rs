@@ -28,8 +28,10 @@ use crate::metadata::txn::builders::{self, ClusterKey};
 use crate::metadata::txn::partitions::{
     PartitionChange, change_partitions, has_failed_guard, pack, partitions_unchanged,
 };
+use crate::replication::deposed::{self, CorrectedImage};
 use crate::replication::election::{self, ElectionRules};
 use crate::replication::leader::Rules;
+use crate::replication::links::LinkTable;
 use crate::types::mutation::{Mutation, mutated};
 use crate::types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch};
 
@@ -41,6 +43,8 @@ pub const TICK: u64 = 100;
 pub const REQUEST_TIMEOUT: u64 = 250;
 /// `replica.lag.time.max.ms`
 pub const LAG_MAX: u64 = 400;
+/// `broker.link.timeout.ms`
+pub const LINK_TIMEOUT: u64 = 100;
 /// Time between two writes of the highest revision seen (rule E13).
 const REVISION_CHECKPOINT_INTERVAL: u64 = 500;
 /// `ready_at` of a replica while old files with the same name are still being deleted.
@@ -216,6 +220,9 @@ pub struct Process {
     ending: BTreeSet<BrokerId>,
     /// Partitions with a pending [`Pending::Departure`].
     departing: BTreeSet<i32>,
+    pub links: Arc<LinkTable>,
+    pub silent_since: BTreeMap<BrokerId, u64>,
+    pub corrected: Option<CorrectedImage>,
     pub draining: bool,
     pub stop: Option<Stop>,
     flags_under_way: bool,
@@ -255,6 +262,9 @@ impl Process {
             pending: BTreeMap::new(),
             ending: BTreeSet::new(),
             departing: BTreeSet::new(),
+            links: Arc::default(),
+            silent_since: BTreeMap::new(),
+            corrected: None,
             draining: false,
             stop: None,
             flags_under_way: false,
@@ -283,9 +293,13 @@ impl Process {
         context.etcd.push((id, request));
     }
 
-    /// The session deadline has passed, or the process no longer accepts etcd.
-    pub const fn is_fenced(&self, now: u64) -> bool {
-        now > self.deadline || self.refused
+    /// The session deadline has passed, the image lacks the next registration, or the process no longer accepts etcd.
+    pub fn is_fenced(&self, now: u64) -> bool {
+        let has_old_roles = self
+            .held()
+            .zip(self.me)
+            .is_some_and(|(held, me)| deposed::has_roles_of_ended_session(held.epoch, me.epoch));
+        now > self.deadline || has_old_roles || self.refused
     }
 
     /// ISR changes of a partition in a leader epoch that have no outcome yet.

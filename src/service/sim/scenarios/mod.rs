@@ -53,6 +53,7 @@ mod etcd;
 mod fetching;
 mod identity;
 mod isr;
+mod links;
 mod outage;
 mod restore;
 

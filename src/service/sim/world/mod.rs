@@ -1,6 +1,7 @@
 //! The simulated cluster and its clock. Each step executes the earliest event and then checks the invariants.
 
 mod external_events;
+mod links;
 mod network;
 mod restoring;
 
@@ -133,6 +134,8 @@ pub struct World {
     backlog: BTreeMap<BrokerId, Vec<Event>>,
     watching: BTreeSet<BrokerId>,
     pub net: CutConnections,
+    /// Without probes, brokers act as earlier versions do.
+    pub has_probes: bool,
     pub rates: Rates,
     pub disks: Disks,
     pub topic: Topic,
@@ -183,6 +186,7 @@ impl World {
             backlog: BTreeMap::new(),
             watching: BTreeSet::new(),
             net: CutConnections::default(),
+            has_probes: false,
             rates: Rates::default(),
             disks: Disks::fast(!seed),
             topic,
@@ -368,6 +372,9 @@ impl World {
         let there = self.nodes[&id].process.as_ref().is_some_and(|process| process.life == life);
         if !there {
             return;
+        }
+        if self.has_probes {
+            self.probe_links(id);
         }
         self.act(id, Some(life), |process, disk, context| {
             process.tick(disk, context);

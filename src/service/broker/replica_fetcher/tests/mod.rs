@@ -40,7 +40,7 @@ async fn follower_copies_all_bytes_and_the_high_watermark() {
     let socket = served.serve().await;
     let (state, image) = (record(0, 4, &[0, ME]), image(&[(0, &socket.address)]));
     first.take(&image, &state);
-    let fetchers = Fetchers::new(BrokerId(ME), keys(), Arc::default());
+    let fetchers = fetchers_with(keys());
     follow(&fetchers, &follower, &image, &state);
     for round in 0..20 {
         for partition in &first.partitions {
@@ -79,7 +79,7 @@ async fn logs_that_diverge_over_several_epochs_become_equal_in_several_rounds() 
     first.take(&image, &state);
     lead(&first.partitions[0], 7, &["new"]);
     lead(&first.partitions[1], 7, &["new"]);
-    let fetchers = Fetchers::new(BrokerId(ME), keys(), Arc::default());
+    let fetchers = fetchers_with(keys());
     follow(&fetchers, &follower, &image, &state);
     equal(&first, &follower, 0).await;
     equal(&first, &follower, 1).await;
@@ -103,7 +103,7 @@ async fn in_sync_replica_stops_instead_of_truncating_committed_records() {
         let socket = served.serve().await;
         let (state, image) = (record(0, 3, in_sync), image(&[(0, &socket.address)]));
         first.take(&image, &state);
-        let fetchers = Fetchers::new(BrokerId(ME), keys(), Arc::default());
+        let fetchers = fetchers_with(keys());
         follow(&fetchers, &follower, &image, &state);
         lead(&first.partitions[1], 3, &["others go on"]);
         equal(&first, &follower, 1).await;
@@ -169,7 +169,7 @@ async fn follower_gets_back_values_that_it_compacted_away_because_of_truncated_o
     let (state, image) = (record(0, 3, &[0]), image(&[(0, &socket.address)]));
     first.take(&image, &state);
     put(&first.partitions[0], 3, "next", "v");
-    let fetchers = Fetchers::new(BrokerId(ME), keys(), Arc::default());
+    let fetchers = fetchers_with(keys());
     follow(&fetchers, &follower, &image, &state);
     equal(&first, &follower, 0).await;
     assert!(has_old());
@@ -193,7 +193,7 @@ async fn failing_partition_does_not_delay_others() {
         let socket = served.serve().await;
         let (state, image) = (record(0, 1, &[0, ME]), image(&[(0, &socket.address)]));
         first.take(&image, &state);
-        let fetchers = Fetchers::new(BrokerId(ME), keys(), Arc::default());
+        let fetchers = fetchers_with(keys());
         follow(&fetchers, &follower, &image, &state);
         lead(&first.partitions[0], 1, &["poisoned"]);
         for round in 0..10 {
@@ -221,7 +221,7 @@ async fn deleted_partition_leaves_the_session() {
     let socket = served.serve().await;
     let (state, image) = (record(0, 1, &[0, ME]), image(&[(0, &socket.address)]));
     first.take(&image, &state);
-    let fetchers = Fetchers::new(BrokerId(ME), keys(), Arc::default());
+    let fetchers = fetchers_with(keys());
     follow(&fetchers, &follower, &image, &state);
     lead(&first.partitions[2], 1, &["a"]);
     equal(&first, &follower, 2).await;
@@ -252,7 +252,7 @@ async fn follower_switches_to_next_leader_at_once_and_ignores_previous_one() {
         (Leader::new(first.partitions.clone()), Leader::new(second.partitions.clone()));
     let (socket, socket_next) = (served.serve().await, served_next.serve().await);
     let image = image(&[(0, &socket.address), (2, &socket_next.address)]);
-    let fetchers = Fetchers::new(BrokerId(ME), keys(), Arc::default());
+    let fetchers = fetchers_with(keys());
     for turn in 0..10 {
         let (id, leader, other) = if turn % 2 == 0 { (0, &first, &second) } else { (2, &second, &first) };
         let state = record(id, turn + 1, &[id, ME]);
@@ -294,7 +294,7 @@ async fn lost_connection_is_opened_again_also_at_new_address() {
     let state = record(0, 1, &[0, ME]);
     let mut known = image(&[(0, &socket.address)]);
     first.take(&known, &state);
-    let fetchers = Fetchers::new(BrokerId(ME), keys(), Arc::default());
+    let fetchers = fetchers_with(keys());
     follow(&fetchers, &follower, &known, &state);
     for round in 0..5 {
         lead(&first.partitions[0], 1, &[&format!("{round}")]);
@@ -318,7 +318,7 @@ async fn added_partition_does_not_wait_for_long_poll_of_others() {
     let (state, image) = (record(0, 1, &[0, ME]), image(&[(0, &socket.address)]));
     first.take(&image, &state);
     follower.take(&image, &state);
-    let fetchers = Fetchers::new(BrokerId(ME), keys(), Arc::default());
+    let fetchers = fetchers_with(keys());
     fetchers.set_brokers(&image, follower.me);
     fetchers.follow(&follower.partitions[0], &state);
     lead(&first.partitions[1], 1, &["not asked for yet"]);
@@ -343,8 +343,7 @@ async fn idle_leader_is_polled_less_often_until_records_arrive() {
     let socket = served.serve().await;
     let (state, image) = (record(0, 1, &[0, ME]), image(&[(0, &socket.address)]));
     first.take(&image, &state);
-    let fetchers =
-        Fetchers::new(BrokerId(ME), ReplicationConfig { fetch_wait_max_ms: 1, ..keys() }, Arc::default());
+    let fetchers = fetchers_with(ReplicationConfig { fetch_wait_max_ms: 1, ..keys() });
     follow(&fetchers, &follower, &image, &state);
     let waits = || served.waits.lock().clone();
     eventually("the waits grow", async || waits().contains(&256)).await;
@@ -371,7 +370,7 @@ async fn follower_restarts_at_log_start_of_leader_after_long_absence() {
     eventually("committed", async || log.high_watermark() == at(12)).await;
     // Delete up to the middle of the last batch.
     log.delete_records_before(at(10)).wait_blocking().unwrap();
-    let fetchers = Fetchers::new(BrokerId(ME), keys(), Arc::default());
+    let fetchers = fetchers_with(keys());
     follow(&fetchers, &follower, &image, &state);
     let mine = follower.partitions[0].log();
     eventually("the follower has the rest", async || mine.log_end_offset() == at(12)).await;
@@ -392,7 +391,7 @@ async fn empty_replica_that_begins_after_the_leader_copies_its_first_records_too
         let socket = served.serve().await;
         let (state, image) = (record(0, 1, &[0]), image(&[(0, &socket.address)]));
         first.take(&image, &state);
-        let fetchers = Fetchers::new(BrokerId(ME), keys(), Arc::default());
+        let fetchers = fetchers_with(keys());
         follow(&fetchers, &follower, &image, &state);
         lead(&first.partitions[0], 1, &["next"]);
         equal(&first, &follower, 0).await;
@@ -419,7 +418,7 @@ async fn with_flush_ack_follower_reports_only_synced_offsets() {
     let socket = served.serve().await;
     let (state, image) = (record(0, 1, &[0, ME]), image(&[(0, &socket.address)]));
     first.take(&image, &state);
-    let fetchers = Fetchers::new(BrokerId(ME), keys(), Arc::default());
+    let fetchers = fetchers_with(keys());
     follow(&fetchers, &follower, &image, &state);
     for round in 0..10 {
         lead(&first.partitions[0], 1, &[&format!("{round}")]);
@@ -439,7 +438,7 @@ async fn added_replica_is_copied_at_limited_rate_without_delaying_others() {
     let added = Arc::new(PartitionImage { adding: vec![BrokerId(ME)], ..(*record(0, 1, &[0])).clone() });
     first.take(&image, &in_sync);
     follower.take(&image, &in_sync);
-    let fetchers = Fetchers::new(BrokerId(ME), keys(), Arc::default());
+    let fetchers = fetchers_with(keys());
     // The leader returns 300 bytes at a time.
     fetchers.set_copy_rate(1.0);
     fetchers.set_brokers(&image, follower.me);
@@ -464,7 +463,7 @@ async fn stopped_fetchers_send_no_requests() {
     let socket = served.serve().await;
     let (state, image) = (record(0, 1, &[0, ME]), image(&[(0, &socket.address)]));
     first.take(&image, &state);
-    let fetchers = Fetchers::new(BrokerId(ME), keys(), Arc::default());
+    let fetchers = fetchers_with(keys());
     follow(&fetchers, &follower, &image, &state);
     lead(&first.partitions[0], 1, &["a"]);
     equal(&first, &follower, 0).await;

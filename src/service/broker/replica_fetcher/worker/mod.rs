@@ -5,6 +5,7 @@
 //! second request, which ends the wait of the first. Partitions do not wait for each other: one that fails, or whose disk is slow, is left
 //! out until it can continue.
 
+mod deadlines;
 mod pending_io;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -18,9 +19,11 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use ketcd_base::{debug, info, warn};
 use tokio::time::Instant;
 
+use self::deadlines::PendingFetch;
 use super::response::{self, FetchFailure, FollowerState};
 use super::session::Session;
 use super::{FetcherContext, Followed, Inbox};
+use crate::broker::context::links::StalledFetch;
 use crate::broker::context::partitions::PartitionId;
 use crate::broker::fetch::session::READ_AGAIN_MAX;
 use crate::client::ClientError;
@@ -94,6 +97,7 @@ pub(super) struct Worker {
     session: Session,
     /// Number of responses in a row without anything new.
     quiet: u32,
+    stall: Option<StalledFetch>,
 }
 
 impl Worker {
@@ -110,6 +114,7 @@ impl Worker {
             jobs: FuturesUnordered::new(),
             session: Session::default(),
             quiet: 0,
+            stall: None,
         }
     }
 
@@ -121,7 +126,7 @@ impl Worker {
             let address = self.inbox.address().filter(|_| !self.parts.is_empty());
             let Some(address) = address else {
                 failures = 0;
-                self.inbox.failures.lock().forget_connection();
+                self.forget_failed_connection();
                 self.inbox.changed.notified().await;
                 continue;
             };
@@ -156,9 +161,9 @@ impl Worker {
         }
     }
 
-    fn note_end(&self, ended: &Ended, address: &str) {
+    fn note_end(&mut self, ended: &Ended, address: &str) {
         let cause = match ended {
-            Ended::NotNeeded => return self.inbox.failures.lock().forget_connection(),
+            Ended::NotNeeded => return self.forget_failed_connection(),
             Ended::Session(code) => format!("{address}: it returns {code}"),
             Ended::Lost(error) => error.to_string(),
             Ended::Silent => format!("{address}: no response"),
@@ -168,7 +173,21 @@ impl Worker {
              inter-broker listener",
             self.leader
         );
-        self.inbox.failures.lock().connection_failed(self.parts.len(), text);
+        let failing_for = self.inbox.failures.lock().connection_failed(self.parts.len(), text);
+
+        // A TLS handshake needs large packets too. Probes find the other failures of new connections themselves.
+        let is_timeout = matches!(
+            ended,
+            Ended::Silent | Ended::Lost(ClientError::ConnectTimeout { .. } | ClientError::Timeout { .. })
+        );
+        if is_timeout && failing_for >= self.shared.links.response_limit {
+            self.note_stall();
+        }
+    }
+
+    fn forget_failed_connection(&mut self) {
+        self.inbox.failures.lock().forget_connection();
+        self.stall = None;
     }
 
     fn pause_after(&self, failures: u32) -> Duration {
@@ -223,8 +242,7 @@ impl Worker {
         self.session = Session::new(self.session.id());
         self.quiet = 0;
         self.moved.extend(self.parts.keys());
-        // When the pending requests time out.
-        let mut silent_at = VecDeque::new();
+        let mut pending = VecDeque::new();
         let mut next_check = tokio::time::Instant::now() + CHECK_INTERVAL;
         let mut check_from = PartitionId::default();
         loop {
@@ -251,27 +269,28 @@ impl Worker {
                 let time_limit = self.shared.keys.socket_timeout + wait;
                 let request = self.request(wait);
                 match tokio::time::timeout(time_limit, connection.send(&request)).await {
-                    Ok(Ok(())) => silent_at.push_back(tokio::time::Instant::now() + time_limit),
+                    Ok(Ok(())) => pending.push_back(self.pending_fetch(wait)),
                     Ok(Err(error)) => return Ended::Lost(error),
                     Err(_) => return Ended::Silent,
                 }
             }
-            let next_silent = silent_at.front().copied();
+            let next_deadline = pending.front().map(PendingFetch::next_deadline);
             let next_pause = self.pausing.first().map(|(until, _)| *until);
-            let wake_at = [next_silent, next_pause].into_iter().flatten().fold(next_check, Instant::min);
+            let wake_at = [next_deadline, next_pause].into_iter().flatten().fold(next_check, Instant::min);
             tokio::select! {
                 biased;
                 response = connection.receive(), if connection.under_way() > 0 => {
-                    silent_at.pop_front();
+                    pending.pop_front();
                     match response {
                         Err(error) => return Ended::Lost(error),
                         Ok(response) if !response.error.is_none() => return Ended::Session(response.error),
                         Ok(response) => {
                             if !self.session.has_response() {
-                                self.inbox.failures.lock().forget_connection();
+                                self.forget_failed_connection();
                             }
                             self.apply_response(response);
                             self.wait_for_disks().await;
+                            continue;
                         }
                     }
                 }
@@ -279,11 +298,12 @@ impl Worker {
                     self.finish(key, &followed, done);
                 }
                 () = self.inbox.changed.notified() => {}
-                () = tokio::time::sleep_until(wake_at) => {
-                    if next_silent.is_some_and(|at| tokio::time::Instant::now() >= at) {
-                        return Ended::Silent;
-                    }
-                }
+                () = tokio::time::sleep_until(wake_at) => {}
+            }
+            if let Some(oldest) = pending.front_mut()
+                && let Err(ended) = self.check_deadlines(oldest, &connection)
+            {
+                return ended;
             }
         }
     }

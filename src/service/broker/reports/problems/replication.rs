@@ -1,14 +1,53 @@
-//! Problems of replication: followers that cannot fetch, as they see it and as their leaders do.
+//! Problems of replication: broken links, and followers that cannot fetch or are slow, as they see it and as their leaders do.
 
 use std::collections::BTreeSet;
 
 use crate::broker::context::health::LASTING;
+use crate::broker::links::linked_brokers;
 use crate::broker::reports::Reports;
-use crate::client::reports::{Problem, ProblemKind};
+use crate::client::reports::{LinkState, Problem, ProblemKind};
 
 impl Reports {
     pub(super) fn of_replication(&self) -> impl Iterator<Item = Problem> {
-        self.not_fetched().into_iter().chain(self.stalled_followers())
+        let waiting_writes = self.stalled_followers().or_else(|| self.slow_followers());
+        [self.broken_links(), self.not_fetched(), waiting_writes].into_iter().flatten()
+    }
+
+    fn broken_links(&self) -> Option<Problem> {
+        let me = self.cx.id();
+        let image = self.cx.image();
+        let mut broken = Vec::new();
+        for id in linked_brokers(&self.cx, &image).map(|broker| broker.id) {
+            let link = self.cx.links.to(id);
+            let cause = self.cx.links.cause_of_failure(id);
+            match link.own_state() {
+                LinkState::Up => {}
+                LinkState::Broken => broken.push(format!("broker {me} cannot reach broker {id} ({cause})")),
+                LinkState::Recovering => broken.push(format!(
+                    "broker {me} cannot reach broker {id} reliably ({cause}); the link is back, and must work for {:?}",
+                    link.pause()
+                )),
+            }
+        }
+
+        let text = format!(
+            "{}: check firewalls, network policies, proxies and the MTU between them",
+            broken.join("; ")
+        );
+        (!broken.is_empty()).then(|| Problem::new(ProblemKind::BrokersUnreachable, broken.len(), text))
+    }
+
+    fn slow_followers(&self) -> Option<Problem> {
+        let now = self.cx.clock.elapsed();
+        let image = self.cx.image();
+        let slow = linked_brokers(&self.cx, &image).filter(|broker| self.cx.links.to(broker.id).is_slow(now));
+        let slow: Vec<_> = slow.map(|broker| format!("broker {} is slow", broker.id)).collect();
+
+        let text = format!(
+            "{}: writes with acks=all wait more than a second; check the follower's disk and CPU, and its network to this broker",
+            slow.join(", ")
+        );
+        (!slow.is_empty()).then(|| Problem::new(ProblemKind::FollowersSlow, slow.len(), text))
     }
 
     fn not_fetched(&self) -> Option<Problem> {

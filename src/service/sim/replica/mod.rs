@@ -1,5 +1,7 @@
 //! A model of [`crate::replication::Partition`]: a model log and a role. Only the core of the role is the broker's code.
 
+mod clients;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +16,8 @@ use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaEntry};
 use crate::metadata::txn::partitions::PartitionChange;
 use crate::replication::election::ElectionRules;
 use crate::replication::follower::{self, EpochLog, OutOfRange, Truncation};
-use crate::replication::leader::{Leader, Rules};
+use crate::replication::leader::{HandOver, Leader, Rules, UnsettledChange};
+use crate::replication::links::LinkTable;
 use crate::replication::members;
 use crate::replication::offline::{self, Decision, OfflineReason, Stage};
 use crate::replication::replica_selector::{self, FollowerResponse, ReplicaOffsets};
@@ -55,6 +58,9 @@ pub struct Replica {
     writes: VecDeque<Write>,
     /// Produces of an earlier epoch, which the fault [`Mutation::L11LateAck`] still answers.
     late: Vec<DelayedProduce>,
+    /// What outlives a leadership.
+    unsettled: Option<UnsettledChange>,
+    hand_over: Option<HandOver>,
 }
 
 #[derive(Debug, Default)]
@@ -130,6 +136,8 @@ impl Replica {
             offline_at: 0,
             writes: VecDeque::new(),
             late: Vec::new(),
+            unsettled: None,
+            hand_over: None,
         }
     }
 
@@ -215,7 +223,10 @@ impl Replica {
                 self.step_down(context);
                 self.log.begin_epoch(state.leader_epoch); // rule L1
                 let (end, high_watermark) = (self.log.end(), self.high_watermark);
-                let core = Leader::new(*me, state, image, *rules, end, high_watermark, *now);
+                let mut core = Leader::new(*me, state, image, *rules, end, high_watermark, *now);
+                if let Some(unsettled) = self.unsettled.take() {
+                    core.resume(unsettled);
+                }
                 self.role = Role::Leader(Box::new(Leading {
                     core,
                     produces: Vec::new(),
@@ -310,6 +321,8 @@ impl Replica {
         let role = std::mem::replace(&mut self.role, Role::Idle);
         let Role::Leader(leading) = role else { return };
         let leading = *leading;
+        self.unsettled = leading.core.unsettled();
+        self.hand_over = leading.core.hand_over().or(self.hand_over);
         for (_, (fetch, _)) in leading.fetches {
             respond(context, &fetch, Body::Error);
         }
@@ -578,104 +591,19 @@ impl Replica {
         }
     }
 
-    /// Handles a client's request. `fenced`: the session deadline has passed (rule E6); `unclean`: the topic allows unclean elections.
-    pub fn on_client(
-        &mut self,
-        request: ClientRequest,
-        fenced: bool,
-        unclean: bool,
-        context: &mut Context<'_>,
-    ) {
-        let refuse = |context: &mut Context<'_>, request, why| {
-            context.reply(request, ClientResponse::Failed(why));
-        };
-        let produces = matches!(request.kind, ClientKind::Produce { .. });
-        let checked = if produces { Ok(()) } else { self.check_epoch(request.epoch) };
-        let end = self.log.end();
-        if let (Role::Follower(following), ClientKind::Read { from }) = (&self.role, request.kind) {
-            return match checked {
-                Ok(()) => {
-                    let response = self.read_as_follower(from, following.agrees);
-                    context.reply_in(following.epoch, request, response);
-                }
-                Err(refusal) => refuse(context, request, refusal),
-            };
-        }
-        let Role::Leader(leading) = &mut self.role else {
-            return refuse(context, request, ApiError::NotLeader);
-        };
-        if let Err(refusal) = checked {
-            return refuse(context, request, refusal);
-        }
-        let core = &mut leading.core;
-        let alone_at_risk = core.is_alone() && unclean;
-        match request.kind {
-            ClientKind::Produce { acks_all } => {
-                let replicated = core.committed.replicas.len() > 1;
-                if fenced && replicated && (!acks_all || alone_at_risk) && !mutated(Mutation::E6NoDeadline) {
-                    return refuse(context, request, ApiError::NotLeader); // rule L12
-                }
-                if acks_all && !core.has_min_isr() {
-                    return refuse(context, request, ApiError::NotEnoughReplicas); // rule L7
-                }
-                if acks_all {
-                    let isr = (core.isr_size(), core.min_isr());
-                    context.facts.push(Observation::Taken { partition: self.partition, isr });
-                }
-                if fenced && replicated && !acks_all {
-                    context.facts.push(Observation::TakenLate { partition: self.partition });
-                }
-                let epoch = core.epoch;
-                self.write(Write::Lead { epoch, request, acks_all }, context);
-            }
-            ClientKind::Read { from } => {
-                let beyond = from > self.high_watermark && mutated(Mutation::C3OutOfRange);
-                if from > end || beyond {
-                    let response = ClientResponse::Failed(ApiError::OffsetOutOfRange);
-                    return context.reply_of(core, request, response); // rule C3
-                }
-                // rule C1
-                let records = self.log.read(from, self.high_watermark, FETCH_MAX);
-                let values = records.into_iter().map(|(_, value)| value).collect();
-                context.reply_of(core, request, ClientResponse::Read { from, values });
-            }
-            ClientKind::Latest => {
-                if self.high_watermark < core.epoch_start && !mutated(Mutation::C2Early) {
-                    return refuse(context, request, ApiError::OffsetNotAvailable); // rule C2
-                }
-                let epoch = core.epoch;
-                let response = ClientResponse::Latest { offset: self.high_watermark, epoch };
-                context.reply_of(core, request, response);
-            }
-        }
-    }
-
-    /// The answer to a consumer that reads from this follower (KIP-392).
-    fn read_as_follower(&self, from: Offset, agrees: bool) -> ClientResponse {
-        let held = ReplicaOffsets {
-            start: Offset::ZERO,
-            high_watermark: self.high_watermark,
-            end: self.log.end(),
-            leader_start: agrees.then_some(Offset::ZERO),
-            in_sync: self.in_sync,
-        };
-        match replica_selector::as_follower(held, from) {
-            FollowerResponse::Records => {
-                let records = self.log.read(from, self.high_watermark, FETCH_MAX);
-                ClientResponse::Read { from, values: records.into_iter().map(|(_, value)| value).collect() }
-            }
-            FollowerResponse::NotAvailable => ClientResponse::Failed(ApiError::OffsetNotAvailable),
-            FollowerResponse::OutOfRange => ClientResponse::Failed(ApiError::OffsetOutOfRange),
-        }
-    }
-
     /// The next ISR change, if one is due.
-    pub fn propose(&mut self, image: &ClusterImage, context: &mut Context<'_>) -> Option<PartitionChange> {
+    pub fn propose(
+        &mut self,
+        image: &ClusterImage,
+        links: &Arc<LinkTable>,
+        context: &mut Context<'_>,
+    ) -> Option<PartitionChange> {
         let (partition, now) = (self.partition, context.now);
         let Role::Leader(leading) = &mut self.role else { return None };
         if leading.not_before > now {
             return None;
         }
+        leading.core.observe_links(links, self.hand_over, image, duration(now));
         let change = leading.core.propose(image.at(topic_id(), partition), duration(now))?;
         leading.core.sent(&change);
         leading.not_before = now + 20;

@@ -1,0 +1,75 @@
+//! When a fetcher gives up its connection because the leader does not respond.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::{Ended, Worker};
+use crate::client::replica_fetch::ReplicaConnection;
+use crate::replication::links::LinkState;
+
+/// A timer that is later than this shows that the process did not run. A connection that was quiet for longer may be lost.
+const MOMENT: Duration = Duration::from_secs(1);
+
+/// A request without a response.
+pub(super) struct PendingFetch {
+    /// Since when no byte has arrived, as far as is known.
+    quiet_since: Instant,
+    /// How long no byte may arrive.
+    quiet_limit: Duration,
+    /// When the whole response must be there (`replica.socket.timeout.ms`).
+    times_out_at: Instant,
+}
+
+impl PendingFetch {
+    pub fn next_deadline(&self) -> Instant {
+        self.times_out_at.min(self.quiet_since + self.quiet_limit)
+    }
+}
+
+impl Worker {
+    /// The deadlines of a request that was just sent, and that the leader may hold for `wait`.
+    pub(super) fn pending_fetch(&self, wait: Duration) -> PendingFetch {
+        let now = tokio::time::Instant::now();
+        let limit = self.shared.links.response_limit;
+        PendingFetch {
+            quiet_since: now,
+            quiet_limit: limit.max(wait + limit / 2),
+            times_out_at: now + self.shared.keys.socket_timeout + wait,
+        }
+    }
+
+    /// Checks the oldest pending request, after a timer or a change of the links.
+    pub(super) fn check_deadlines(
+        &mut self,
+        fetch: &mut PendingFetch,
+        connection: &ReplicaConnection,
+    ) -> Result<(), Ended> {
+        let now = tokio::time::Instant::now();
+        if now > fetch.next_deadline() + MOMENT {
+            fetch.quiet_since = now;
+        }
+        if let Some(received_at) = connection.part_received_at() {
+            fetch.quiet_since = fetch.quiet_since.max(received_at);
+        }
+
+        let quiet_for = now.duration_since(fetch.quiet_since);
+        if quiet_for >= fetch.quiet_limit {
+            self.note_stall();
+            return Err(Ended::Silent);
+        }
+
+        // When the link is back, a new connection works long before TCP repeats its packets on this one.
+        let links = &self.shared.links;
+        let is_broken = links.has_early_reactions() && links.to(self.leader).own_state() == LinkState::Broken;
+        if now >= fetch.times_out_at || (is_broken && quiet_for >= MOMENT) {
+            return Err(Ended::Silent);
+        }
+        Ok(())
+    }
+
+    /// Marks the link to the leader as broken until a response arrives. Small probes pass where records do not, as with a wrong MTU.
+    pub(super) fn note_stall(&mut self) {
+        self.stall = Some(self.shared.links.fetch_stalled(self.leader));
+    }
+}

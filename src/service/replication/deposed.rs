@@ -1,0 +1,200 @@
+//! What a broker that has lost etcd tells its clients, and which roles it gives up (rules L12, L16). Pure.
+//!
+//! Its image no longer changes, so it would name itself as the leader for ever, and clients believe the broker that they are connected to.
+//! If etcd is down for all brokers, no leader epoch rises, and nothing is corrected.
+
+use std::sync::Arc;
+
+use crate::client::inter_broker::Leaders;
+use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaEntry};
+use crate::types::mutation::{Mutation, mutated};
+use crate::types::{BrokerEpoch, BrokerId, TopicId};
+
+/// Whether the roles of a broker still come from an image without its newest registration. Others may have taken them over.
+pub fn has_roles_of_ended_session(registered: BrokerEpoch, applied: BrokerEpoch) -> bool {
+    registered != applied && !mutated(Mutation::L12BeforeImage)
+}
+
+/// The metadata of another broker.
+#[derive(Debug, Clone)]
+pub struct PeerMetadata {
+    /// It contains all changes up to this revision.
+    pub revision: i64,
+    /// Whether this broker is registered there.
+    pub is_registered: bool,
+    pub leaders: Leaders,
+}
+
+/// Why a broker does not trust its image.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Outdated {
+    /// Another broker knows later leaders.
+    Behind,
+    /// Another broker has seen the end of this one's registration.
+    Deposed,
+    /// Its session has ended, and no other broker responds.
+    Isolated,
+}
+
+/// An outdated image with the leaders that other brokers name. No change in etcd is computed from it.
+#[derive(Debug)]
+pub struct CorrectedImage {
+    pub image: Arc<ClusterImage>,
+    pub why: Outdated,
+    me: BrokerId,
+}
+
+impl CorrectedImage {
+    /// `None` if nothing speaks against `own`.
+    pub fn new(
+        own: &ClusterImage,
+        me: BrokerId,
+        peer: Option<&PeerMetadata>,
+        is_isolated: bool,
+    ) -> Option<Self> {
+        let mut image = own.clone();
+        let mut why = None;
+
+        if let Some(peer) = peer
+            && peer.revision > own.revision
+            && *peer.leaders.cluster_id == *own.cluster_id
+            && !mutated(Mutation::L16IgnoresEpoch)
+        {
+            let has_later_leaders = adopt_leaders(&mut image, me, &peer.leaders);
+            if !peer.is_registered {
+                why = Some(Outdated::Deposed);
+            } else if has_later_leaders {
+                why = Some(Outdated::Behind);
+            }
+        }
+
+        if is_isolated && !mutated(Mutation::L16LeadsIsolated) {
+            forget_own_leaderships(&mut image, me);
+            why = Some(Outdated::Isolated);
+        }
+
+        why.map(|why| Self { image: Arc::new(image), why, me })
+    }
+
+    /// The state from which a replica takes its role: `state`, but without a leader if that is in doubt. The epochs stay, so the role begins
+    /// again if the doubt ends.
+    pub fn role_state(&self, topic: TopicId, index: i32, state: &Arc<PartitionImage>) -> Arc<PartitionImage> {
+        let is_replaced = self.image.partition(topic, index).is_some_and(|corrected| {
+            let is_forgotten = corrected.leader_epoch == state.leader_epoch && corrected.leader.is_none();
+            corrected.leader_epoch > state.leader_epoch || is_forgotten
+        });
+        // Consumers that read from this follower would wait for records for ever.
+        let follows_nobody = self.why == Outdated::Isolated && !is_led_by(state, self.me);
+
+        if is_replaced || follows_nobody {
+            Arc::new(PartitionImage { leader: None, ..PartitionImage::clone(state) })
+        } else {
+            Arc::clone(state)
+        }
+    }
+}
+
+fn is_led_by(state: &PartitionImage, id: BrokerId) -> bool {
+    state.leader.is_some_and(|leader| leader.id == id)
+}
+
+/// Copies the controller, and the leaders of later epochs. Returns whether there are any of those.
+fn adopt_leaders(image: &mut ClusterImage, me: BrokerId, leaders: &Leaders) -> bool {
+    image.controller = leaders.controller.zip(image.controller.map(|(_, epoch)| epoch));
+
+    let mut has_later_leaders = false;
+    for named in &leaders.partitions {
+        let known = image.partition(named.topic, named.partition);
+        if known.is_none_or(|known| known.leader_epoch >= named.epoch) {
+            continue;
+        }
+
+        let broker = named.leader.filter(|id| *id != me).and_then(|id| image.brokers.get(&id));
+        let leader = broker.map(|broker| ReplicaEntry { id: broker.id, epoch: broker.epoch });
+        if let Some(state) = image.partition_mut(named.topic, named.partition).map(Arc::make_mut) {
+            state.leader = leader;
+            state.leader_epoch = named.epoch;
+            has_later_leaders = true;
+        }
+    }
+    has_later_leaders
+}
+
+/// Removes `me` as the leader wherever another replica could have been elected.
+fn forget_own_leaderships(image: &mut ClusterImage, me: BrokerId) {
+    let before = image.clone();
+    for (topic, index, state) in before.partitions() {
+        let has_candidate = state.isr.iter().chain(&state.elr).any(|entry| entry.id != me);
+        if is_led_by(state, me)
+            && has_candidate
+            && let Some(state) = image.partition_mut(topic.id, index)
+        {
+            Arc::make_mut(state).leader = None;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::inter_broker::PartitionLeader;
+    use crate::replication::election::leader_now;
+    use crate::replication::tests::world::{World, id, topic};
+    use crate::types::LeaderEpoch;
+
+    fn peer_naming(leader: i32, epoch: i32) -> PeerMetadata {
+        let named = PartitionLeader {
+            topic: topic(),
+            partition: 0,
+            leader: Some(id(leader)),
+            epoch: LeaderEpoch(epoch),
+        };
+        let leaders = Leaders { partitions: vec![named], ..Leaders::default() };
+        PeerMetadata { revision: 100, is_registered: true, leaders }
+    }
+
+    fn named_leader(corrected: &CorrectedImage) -> Option<BrokerId> {
+        leader_now(&corrected.image, corrected.image.partition(topic(), 0).unwrap())
+    }
+
+    #[test]
+    fn later_leader_is_named_but_not_followed() {
+        let world = World::new(&[1, 2, 3]);
+        let corrected = CorrectedImage::new(&world.image, id(1), Some(&peer_naming(2, 1)), false).unwrap();
+        assert_eq!(named_leader(&corrected), Some(id(2)));
+        assert_eq!(corrected.role_state(topic(), 0, world.state()).leader, None);
+    }
+
+    #[test]
+    fn later_leader_is_not_named_if_it_is_unknown_or_this_broker() {
+        let world = World::new(&[1, 2, 3]);
+        for leader in [1, 4] {
+            let corrected = CorrectedImage::new(&world.image, id(1), Some(&peer_naming(leader, 2)), false);
+            assert_eq!(named_leader(&corrected.unwrap()), None);
+        }
+    }
+
+    #[test]
+    fn same_epoch_older_metadata_and_another_cluster_correct_nothing() {
+        let world = World::new(&[1, 2, 3]);
+        let older = PeerMetadata { revision: 0, ..peer_naming(2, 1) };
+        let mut foreign = peer_naming(2, 1);
+        foreign.leaders.cluster_id = "other".to_owned();
+
+        for peer in [peer_naming(1, 0), older, foreign] {
+            assert!(CorrectedImage::new(&world.image, id(1), Some(&peer), false).is_none(), "{peer:?}");
+        }
+    }
+
+    #[test]
+    fn isolated_broker_keeps_only_leaderships_that_nobody_else_can_take() {
+        let keeps_role = |replicas: &[i32]| {
+            let world = World::new(replicas);
+            let corrected = CorrectedImage::new(&world.image, id(1), None, true).unwrap();
+            corrected.role_state(topic(), 0, world.state()).leader.is_some()
+        };
+        assert!(keeps_role(&[1]));
+        assert!(!keeps_role(&[1, 2]));
+        assert!(!keeps_role(&[2, 1]));
+    }
+}

@@ -1,0 +1,226 @@
+//! Links between brokers break, or one broker loses etcd (rules L12, L14, L15, L16).
+
+use super::super::message::ApiError;
+use super::super::node::Loss;
+use super::super::process::{LAG_MAX, LINK_TIMEOUT, TICK};
+use super::super::world::{Event, World};
+use super::{changes_partition, guarded};
+use crate::types::BrokerId;
+use crate::types::mutation::Mutation;
+
+/// Long enough to find a broken link and to hear from the other brokers.
+const REACTION: u64 = LINK_TIMEOUT + 2 * TICK + 20;
+const _: () = assert!(REACTION < LAG_MAX - 50, "a follower must not leave because it lags");
+
+/// Broker 1 leads, and all replicas have one record.
+fn cluster(replicas: i32, min_isr: usize) -> World {
+    let mut world = World::new(3).with_probes().topic(replicas, min_isr);
+    world.run(TICK);
+    world.acked(1);
+    world
+}
+
+#[test]
+fn follower_with_a_broken_link_leaves_early() {
+    let mut world = cluster(3, 2);
+    world.cut(3, 1);
+    let op = world.produce(1, true);
+    world.run(REACTION);
+    assert_eq!((world.leader(), world.isr(), world.is_acked(op)), (Some(1), vec![1, 2], true));
+    world.ends_well();
+}
+
+#[test]
+fn paused_follower_does_not_leave_early() {
+    let mut world = cluster(3, 2);
+    world.nodes.get_mut(&BrokerId(3)).unwrap().paused = true;
+    world.produce(1, true);
+    world.run(REACTION);
+    assert_eq!(world.isr(), [1, 2, 3]);
+    world.ends_well();
+}
+
+#[test]
+fn leader_with_one_follower_neither_removes_it_early_nor_hands_over() {
+    guarded(&[Mutation::L14BelowTwo], || {
+        for min_isr in [1, 2] {
+            let mut world = cluster(2, min_isr);
+            world.cut_off(1);
+            world.produce(1, true);
+            world.run(REACTION);
+            assert_eq!((world.leader(), world.isr()), (Some(1), vec![1, 2]));
+            world.ends_well();
+        }
+    });
+}
+
+#[test]
+fn follower_stays_while_the_other_one_has_not_responded() {
+    guarded(&[Mutation::L14NotResponded], || {
+        let mut world = cluster(3, 2);
+        world.cut(3, 1);
+        world.nodes.get_mut(&BrokerId(2)).unwrap().paused = true;
+        world.produce(1, true);
+        world.run(REACTION);
+        assert_eq!(world.isr(), [1, 2, 3]);
+        world.ends_well();
+    });
+}
+
+/// Breaks the link between brokers 1 and 3 ten times. Returns how often a write had to wait for that.
+fn flap(world: &mut World) -> usize {
+    let mut stops = 0;
+    for _ in 0..10 {
+        world.cut_both(1, 3);
+        let op = world.produce(1, true);
+        world.run(20);
+        stops += usize::from(!world.is_acked(op));
+        world.run(REACTION);
+        world.mend_both(1, 3);
+        world.run(600);
+    }
+    stops
+}
+
+#[test]
+fn link_that_flaps_stops_writes_only_until_the_pause_is_long_enough() {
+    guarded(&[Mutation::L14NoPause], || {
+        let mut world = cluster(3, 2);
+        assert!(flap(&mut world) <= 3);
+        world.ends_well();
+    });
+}
+
+#[test]
+fn follower_joins_during_its_pause_if_the_isr_needs_it() {
+    let mut world = cluster(3, 2);
+    flap(&mut world);
+    assert_eq!(world.isr(), [1, 2]);
+
+    world.kill(2, Loss::Nothing);
+    world.run(TICK);
+    assert_eq!(world.isr(), [1, 3]);
+    world.ends_well();
+}
+
+#[test]
+fn leader_without_followers_hands_over_and_is_removed_by_its_successor() {
+    let mut world = cluster(3, 2);
+    world.cut_off(1);
+    world.run(REACTION);
+    assert_eq!((world.leader(), world.isr()), (Some(2), vec![2, 3]));
+    world.acked(2);
+    world.ends_well();
+}
+
+#[test]
+fn leader_hands_over_when_its_links_break_one_after_the_other() {
+    let mut world = cluster(3, 2);
+    world.cut_both(1, 2);
+    world.produce(1, true);
+    world.run(REACTION);
+    world.cut_both(1, 3);
+    world.run(2 * REACTION);
+    assert_eq!((world.leader(), world.isr()), (Some(3), vec![2, 3]));
+    world.ends_well();
+}
+
+#[test]
+fn leader_refuses_acks_1_from_its_decision_to_hand_over() {
+    guarded(&[Mutation::L15TakesRecords], || {
+        let mut world = cluster(3, 2);
+        world.hold(|event| changes_partition(event, 1));
+        world.cut_off(1);
+        world.run(REACTION);
+        let op = world.produce(1, false);
+        world.run(20);
+        assert_eq!((world.leader(), world.refusal(op)), (Some(1), Some(ApiError::NotLeader)));
+        world.ends_well();
+    });
+}
+
+#[test]
+fn leader_that_handed_over_to_followers_without_power_leads_again_with_all_records() {
+    guarded(&[Mutation::L15LeavesIsr], || {
+        let mut world = cluster(3, 2);
+        let records = world.values(1).to_vec();
+        for follower in [2, 3] {
+            world.unsynced(follower);
+            world.kill(follower, Loss::Unsynced);
+        }
+        world.run(REACTION);
+        assert_eq!(world.leader(), Some(2));
+
+        world.run(2_000);
+        world.ends_well();
+        assert_eq!(world.values(2), records);
+    });
+}
+
+#[test]
+fn leadership_goes_round_once_if_all_links_are_broken() {
+    guarded(&[Mutation::L15Repeats], || {
+        let mut world = cluster(3, 2);
+        let epoch = world.record().leader_epoch.get();
+        world.cut_off(1);
+        world.cut_off(2);
+        world.run(REACTION);
+        assert_eq!((world.leader(), world.record().leader_epoch.get()), (Some(1), epoch + 3));
+        world.ends_well();
+    });
+}
+
+#[test]
+fn deposed_leader_sends_its_consumers_away() {
+    guarded(&[Mutation::L16IgnoresEpoch, Mutation::L16LeadsIsolated], || {
+        for reaches_brokers in [true, false] {
+            let mut world = cluster(3, 2);
+            world.cut_etcd(1);
+            if !reaches_brokers {
+                world.cut_off(1);
+            }
+            world.run(2_000);
+
+            let read = world.read(1, 0, None);
+            world.run(20);
+            assert_eq!((world.leader(), world.refusal(read)), (Some(2), Some(ApiError::NotLeader)));
+            world.ends_well();
+        }
+    });
+}
+
+#[test]
+fn leader_serves_while_etcd_is_down_for_all_also_after_it_was_isolated() {
+    let mut world = cluster(3, 2);
+    world.etcd.down = true;
+    world.run(2_000);
+    world.acked(1);
+
+    world.cut_off(1);
+    world.run(REACTION);
+    assert!(world.leader_core(1).is_none());
+
+    world.mend_both(1, 2);
+    world.mend_both(1, 3);
+    world.run(1_000);
+    world.acked(1);
+    world.ends_well();
+}
+
+#[test]
+fn deposed_leader_refuses_acks_1_until_it_has_the_image_with_its_new_registration() {
+    guarded(&[Mutation::L12BeforeImage], || {
+        let mut world = World::new(3).topic(3, 2);
+        world.cut_etcd(1);
+        world.run(2_000);
+        world.hold(|event| matches!(event, Event::Watch { node: BrokerId(1), .. }));
+        world.mend_etcd(1);
+        world.run(600);
+        assert!(world.process(2).image.brokers.contains_key(&BrokerId(1)) && world.leader_core(1).is_some());
+
+        let op = world.produce(1, false);
+        world.run(20);
+        assert_eq!(world.refusal(op), Some(ApiError::NotLeader));
+        world.ends_well();
+    });
+}

@@ -1,0 +1,93 @@
+//! A model of the probes between brokers, and of the questions of a broker that has lost etcd. It uses no random numbers.
+
+use std::sync::Arc;
+
+use super::World;
+use crate::client::inter_broker::{Leaders, PartitionLeader};
+use crate::replication::deposed::{CorrectedImage, PeerMetadata};
+use crate::replication::election::leader_now;
+use crate::replication::links::{Link, LinkState};
+use crate::sim::duration;
+use crate::sim::process::{LINK_TIMEOUT, Process};
+use crate::types::BrokerId;
+
+impl World {
+    /// Switches the reactions to broken links on.
+    pub const fn with_probes(mut self) -> Self {
+        self.has_probes = true;
+        self
+    }
+
+    /// Runs one round of probes on a host.
+    pub(super) fn probe_links(&mut self, host: BrokerId) {
+        let process = self.process(host.get());
+        let others: Vec<BrokerId> =
+            process.image.brokers.keys().copied().filter(|id| *id != process.id).collect();
+        for other in &others {
+            self.probe(host, *other);
+        }
+
+        let corrected = self.corrected_image(host, &others);
+        self.process_mut(host.get()).corrected = corrected;
+    }
+
+    /// The process on the host `to`, if packets pass in both directions.
+    fn reached(&self, from: BrokerId, to: BrokerId) -> Option<&Process> {
+        let is_cut = self.net.cut.contains(&(from, to)) || self.net.cut.contains(&(to, from));
+        if is_cut { None } else { self.nodes[&to].process.as_ref() }
+    }
+
+    fn probe(&mut self, from: BrokerId, to: BrokerId) {
+        let now = self.now;
+        let is_paused = self.nodes[&to].paused;
+        let reported =
+            self.reached(from, to).map(|other| other.links.get(&from).map_or(LinkState::Up, Link::own_state));
+
+        let process = self.process_mut(from.get());
+        let link =
+            Arc::make_mut(&mut process.links).entry(to).or_insert_with(|| Link::new(duration(LINK_TIMEOUT)));
+        if let Some(reported) = reported {
+            process.silent_since.remove(&to);
+            if !is_paused {
+                link.responded(reported, duration(now));
+            }
+        } else {
+            let since = *process.silent_since.entry(to).or_insert(now);
+            if duration(now - since) >= link.silence_limit(duration(now)) {
+                link.failed(duration(now));
+            }
+        }
+    }
+
+    fn corrected_image(&self, host: BrokerId, others: &[BrokerId]) -> Option<CorrectedImage> {
+        let process = self.process(host.get());
+        if !process.is_fenced(self.now) || others.is_empty() {
+            return None;
+        }
+
+        let reached = others.iter().filter_map(|id| self.reached(host, *id));
+        let peer =
+            reached.max_by_key(|other| other.image.revision).map(|other| metadata_of(other, process.id));
+        let is_isolated = others.iter().all(|id| process.links[id].own_state() == LinkState::Broken);
+        CorrectedImage::new(&process.image, process.id, peer.as_ref(), is_isolated)
+    }
+}
+
+fn metadata_of(other: &Process, asking: BrokerId) -> PeerMetadata {
+    let image = &other.image;
+    let partitions = image.partitions().map(|(topic, partition, state)| PartitionLeader {
+        topic: topic.id,
+        partition,
+        leader: leader_now(image, state),
+        epoch: state.leader_epoch,
+    });
+    PeerMetadata {
+        revision: image.revision,
+        is_registered: image.brokers.contains_key(&asking),
+        leaders: Leaders {
+            cluster_id: image.cluster_id.to_string(),
+            controller: None,
+            partitions: partitions.collect(),
+        },
+    }
+}
