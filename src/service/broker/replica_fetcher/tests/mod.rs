@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use self::leader::{Fault, Leader};
 use self::replica::*;
 use super::Fetchers;
+use crate::broker::context::links::Links;
 use crate::config::{ReplicationConfig, TopicConfig};
 use crate::log::{AppendOptions, ReadOptions};
 use crate::metadata::image::PartitionImage;
@@ -20,7 +21,12 @@ use crate::protocol::error::ErrorCode;
 use crate::protocol::records::{BatchBuilder, NewRecord};
 use crate::replication::leader::Rules;
 use crate::replication::{Acks, Applied, Partition};
-use crate::types::{BrokerId, LeaderEpoch, MaybeFuture};
+use crate::types::{BrokerId, Clock, LeaderEpoch, MaybeFuture};
+
+fn fetchers_with(keys: ReplicationConfig) -> Fetchers {
+    let links = Links::new(keys.link_timeout, support::TIMEOUT, Clock::system());
+    Fetchers::new(BrokerId(ME), keys, Arc::default(), links)
+}
 
 async fn equal(leader: &Replica, follower: &Replica, index: usize) {
     let (a, b) = (leader.partitions[index].log(), follower.partitions[index].log());

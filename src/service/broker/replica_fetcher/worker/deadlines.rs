@@ -46,7 +46,8 @@ impl Worker {
         connection: &ReplicaConnection,
     ) -> Result<(), Ended> {
         let now = tokio::time::Instant::now();
-        if now > fetch.next_deadline() + MOMENT {
+        // After one stall the next request gets its whole time, or a leader that is only very slow could never respond.
+        if self.stall.is_some() || now > fetch.next_deadline() + MOMENT {
             fetch.quiet_since = now;
         }
         if let Some(received_at) = connection.part_received_at() {
