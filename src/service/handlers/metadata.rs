@@ -26,7 +26,7 @@ use super::dispatch::quotas;
 use super::dispatch::reply::{CloseReason, Reply, Response};
 use super::dispatch::wire::{
     CLUSTER_OPERATIONS, NONE, OPERATIONS_OMITTED, TOPIC_OPERATIONS, broker_id, broker_ids,
-    described_partition, endpoint_of, entry_ids, is_internal, keep_first, text, topic_name, unknown,
+    described_partition, endpoint_of, is_internal, keep_first, text, topic_name, unknown,
 };
 use crate::broker::admin::topics::TopicSpec;
 use crate::broker::metadata::response_cache::{CachedMetadata, ResponseKey};

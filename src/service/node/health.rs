@@ -10,6 +10,7 @@ use super::metrics;
 use crate::broker::Broker;
 use crate::metadata::WaitReason;
 use crate::metadata::image::{ClusterImage, PartitionImage};
+use crate::replication::members;
 use crate::server::Server;
 use crate::server::http::{AdminSource, Check, Probe, VersionInfo};
 use crate::telemetry::metrics::{ScrapeRegistration, on_scrape};
@@ -134,7 +135,7 @@ fn replicas_behind(image: &ClusterImage, me: BrokerId, is_lost: impl Fn(&TopicPa
     let is_behind = |partition: &PartitionImage| {
         let others = partition.leader.is_some_and(|leader| leader.id != me && image.is_registered(leader));
         let mine = partition.replicas.contains(&me) && !partition.adding.contains(&me);
-        others && mine && !partition.isr.iter().any(|entry| entry.id == me)
+        others && mine && !members::in_sync(image, partition).any(|id| id == me)
     };
     let behind = image.partitions().filter(|(.., state)| is_behind(state));
     behind.filter(|(topic, index, _)| !is_lost(&TopicPartition::new(topic.name.clone(), *index))).count()

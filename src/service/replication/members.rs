@@ -47,6 +47,16 @@ pub fn isr_size(image: &ClusterImage, isr: &[ReplicaEntry]) -> usize {
     isr.iter().filter(|entry| image.replica_data(**entry) != ReplicaData::MaybeLost).count()
 }
 
+/// The members of the ISR that are reported as in sync. Until the leader changes it, the record also lists followers that may lack
+/// committed records: those with a new disk, and those of an adopted or undeleted topic.
+pub fn in_sync(image: &ClusterImage, state: &PartitionImage) -> impl Iterator<Item = BrokerId> {
+    let has_records = |entry: &&ReplicaEntry| {
+        state.leader.is_some_and(|leader| leader.id == entry.id)
+            || image.replica_data(**entry) != ReplicaData::MaybeLost
+    };
+    state.isr.iter().filter(has_records).map(|entry| entry.id)
+}
+
 /// The members of the ISR that are registered, have not lost data, and are not shutting down.
 pub fn staying(image: &ClusterImage, state: &PartitionImage) -> impl Iterator<Item = BrokerId> {
     let intact = state.isr.iter().filter(|entry| image.replica_data(**entry) == ReplicaData::Intact);

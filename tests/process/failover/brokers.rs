@@ -99,6 +99,16 @@ impl Brokers {
         }
     }
 
+    /// Waits until `count` brokers have set the logs of a deleted topic aside.
+    pub async fn until_kept_by(&self, count: usize) {
+        let is_kept =
+            |topic: &Value| topic["undo"]["kept_by"].as_array().is_some_and(|ids| ids.len() == count);
+        eventually("the logs are kept", async || {
+            self.keys("topics/").await.iter().any(|(_, topic, _)| is_kept(topic))
+        })
+        .await;
+    }
+
     /// Ids of the registered brokers.
     pub async fn live(&self) -> Vec<i64> {
         self.registrations().await.into_keys().collect()

@@ -6,6 +6,7 @@ mod clients;
 mod controlled_shutdown;
 mod crashes;
 mod damage;
+mod gateway;
 mod nodes;
 mod replacement;
 mod resources;

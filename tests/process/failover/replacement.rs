@@ -6,6 +6,7 @@ use harness::{Broker, eventually};
 use serde_json::json;
 
 use super::brokers::Brokers;
+use super::gateway::Gateway;
 
 const REPLACE: &str = "config set replica.replacement.delay.ms=0 replica.replacement.disk.percent=100";
 
@@ -145,6 +146,38 @@ async fn undelete_waits_for_the_broker_with_the_only_complete_log() {
     brokers.restart(2).await;
     let (records, said) = undelete(&brokers, "topic undelete t").await;
     assert!(records == 20 && !said.contains("warning"), "{records} {said}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn shorter_log_of_an_undeleted_topic_is_not_in_sync_before_it_has_caught_up() {
+    let Some(mut brokers) = with_one_complete_log().await else { return };
+    let gateway = Gateway::for_broker(&mut brokers, 2).await;
+    brokers.until_kept_by(2).await;
+
+    // The leader neither serves its follower nor changes the ISR.
+    gateway.process.freeze();
+    run(&brokers, 1, "topic undelete t").ok();
+    assert_eq!(client::in_sync(&brokers.bootstrap(1), "t", 0).await, [2]);
+
+    gateway.process.thaw();
+    brokers.until_in_sync("t").await;
+    assert_eq!(client::read_all(&brokers.bootstrap(2), "t", 0, 0).await.len(), 20);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn follower_with_a_new_disk_is_neither_in_sync_nor_ready_before_it_has_caught_up() {
+    let Some(mut brokers) = with_topic().await else { return };
+    brokers.freeze(2);
+    brokers.kill(1);
+    brokers.end_session(1).await;
+    std::fs::remove_dir_all(brokers.data_of(1)).unwrap();
+    brokers.restart(1).await;
+    assert_eq!(client::in_sync(&brokers.bootstrap(1), "t", 0).await, [2]);
+    assert_eq!(brokers.node(1).admin("/readyz").0, 503);
+
+    brokers.thaw(2);
+    brokers.until_in_sync("t").await;
+    eventually("broker 1 is ready", async || brokers.node(1).admin("/readyz").0 == 200).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -37,7 +37,7 @@ pub fn broker_ids(ids: impl IntoIterator<Item = BrokerId>) -> Vec<WireBrokerId> 
     ids.into_iter().map(broker_id).collect()
 }
 
-/// The broker ids of ISR or ELR entries.
+/// The broker ids of ELR entries.
 pub fn entry_ids(entries: &[ReplicaEntry]) -> Vec<WireBrokerId> {
     broker_ids(entries.iter().map(|entry| entry.id))
 }
@@ -55,7 +55,7 @@ macro_rules! described_partition {
             .with_leader_id(kafka_protocol::messages::BrokerId(leader.map_or(NONE, |id| id.get())))
             .with_leader_epoch($partition.leader_epoch.get())
             .with_replica_nodes(broker_ids(replicas()))
-            .with_isr_nodes(entry_ids(&$partition.isr))
+            .with_isr_nodes(broker_ids($crate::replication::members::in_sync($image, $partition)))
             .with_offline_replicas(broker_ids(replicas().filter(|id| !$image.brokers.contains_key(id))))
     }};
 }
