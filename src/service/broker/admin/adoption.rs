@@ -8,6 +8,7 @@ use crate::broker::strays::extent_of;
 use crate::broker::strays::of_topic;
 use crate::client::reports::StrayLog;
 use crate::log::Extent;
+use crate::metadata::image::{ClusterImage, ReplicaEntry};
 use crate::metadata::tiers::ENABLE;
 use crate::types::{BrokerId, LeaderEpoch, TopicId, TopicName};
 
@@ -43,8 +44,9 @@ impl Admin {
             }
             None => None,
         };
+        let before = deleted.clone().unwrap_or_else(|| self.cx.image());
         let strays = self.strays.find_strays().await;
-        if let Some(why) = strays.incomplete {
+        if let Some(why) = strays.incomplete.or_else(|| ended_session(&before, &self.cx.image())) {
             // That broker may have the most complete copy.
             return Err(ApiError::invalid(why));
         }
@@ -83,6 +85,13 @@ impl Admin {
         }
         Ok(())
     }
+}
+
+/// The search for logs leaves out a broker without a session. If that one registers again, it would seem to have no log.
+fn ended_session(before: &ClusterImage, after: &ClusterImage) -> Option<String> {
+    let mut entries = before.brokers.values().map(|live| ReplicaEntry { id: live.id, epoch: live.epoch });
+    let ended = entries.find(|entry| !after.is_registered(*entry))?;
+    Some(format!("the session of broker {} ended during the search for logs: try again", ended.id))
 }
 
 /// Places each partition on the brokers that have a copy of it.
@@ -124,7 +133,7 @@ fn by_extent(partition: i32, copies: BTreeMap<BrokerId, Extent>) -> Vec<BrokerId
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Offset;
+    use crate::types::{BrokerEpoch, Offset};
 
     fn stray(broker: i32, partition: i32, epoch: i32, end: i64) -> (BrokerId, StrayLog) {
         let log = StrayLog {
@@ -163,6 +172,17 @@ mod tests {
         let strays: Vec<_> =
             (0..4).flat_map(|partition| [1, 2].map(|broker| stray(broker, partition, 0, 5))).collect();
         assert_eq!(assignment(&adopt(&all(&strays)).unwrap()), [[1, 2], [2, 1], [1, 2], [2, 1]]);
+    }
+
+    #[test]
+    fn search_is_incomplete_if_a_broker_registered_again_meanwhile() {
+        let image = |epoch| {
+            let mut image = ClusterImage::default();
+            image.put_broker(ReplicaEntry { id: BrokerId(2), epoch: BrokerEpoch(epoch) });
+            image
+        };
+        assert_eq!(ended_session(&image(5), &image(5)), None);
+        assert!(ended_session(&image(5), &image(8)).unwrap().contains("broker 2"));
     }
 
     #[test]
