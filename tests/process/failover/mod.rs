@@ -7,6 +7,7 @@ mod controlled_shutdown;
 mod crashes;
 mod damage;
 mod gateway;
+mod health;
 mod nodes;
 mod replacement;
 mod resources;

@@ -3,11 +3,18 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures_util::future::join_all;
+
+use super::address_of;
 use crate::admin::prelude::*;
-use crate::client::Request;
+use crate::client::messages::metadata_response::MetadataResponseBroker;
+use crate::client::{BrokerConn, Request};
 
 /// The most causes that are reported.
 const CAUSES_MAX: usize = 5;
+/// A probe costs a broker no work, so it gets only a part of the timeout: this fraction, but not less than [`PROBE_TIMEOUT_MIN`].
+const PROBE_TIMEOUT_PART: u32 = 4;
+const PROBE_TIMEOUT_MIN: Duration = Duration::from_secs(3);
 
 /// Why a result is incomplete.
 #[derive(Debug, Default)]
@@ -18,6 +25,12 @@ pub struct Gaps {
 }
 
 impl Gaps {
+    /// Notes that a broker does not respond, and returns the error for all requests to it.
+    fn note_unreachable(&mut self, id: i32, error: &Error) -> Error {
+        let named = || Error { cause: format!("broker {id}: {}", error.cause), ..error.clone() };
+        self.unreachable.entry(id).or_insert_with(named).clone()
+    }
+
     /// The value, if there is one. Otherwise the error is noted, and its cause is returned as the mark of what is missing.
     pub fn note<T>(&mut self, result: Outcome<T>) -> Result<T, String> {
         result.map_err(|error| {
@@ -66,8 +79,7 @@ impl Cluster {
             if let Err(error) = response
                 && error.kind == ErrorKind::Unreachable
             {
-                let named = || Error { cause: format!("broker {id}: {}", error.cause), ..error.clone() };
-                *error = self.gaps.unreachable.entry(*id).or_insert_with(named).clone();
+                *error = self.gaps.note_unreachable(*id, error);
             }
         }
         responses
@@ -75,10 +87,53 @@ impl Cluster {
 
     /// Finds the brokers that do not respond, all at the same time. Later requests to them fail at once.
     pub async fn find_unreachable(&mut self) {
-        self.gaps.unreachable.clear();
-        let brokers = self.metadata.brokers.iter();
-        let request = || MetadataRequest::default().with_topics(Some(Vec::new()));
-        self.poll_brokers(brokers.map(|broker| (broker.node_id.0, request())).collect()).await;
+        let ids: Vec<i32> = self.metadata.brokers.iter().map(|broker| broker.node_id.0).collect();
+        let peers: Vec<_> = ids.iter().map(|id| self.peers.remove(id)).collect();
+        let probes = join_all(ids.iter().zip(peers).map(|(id, peer)| self.probe(*id, peer))).await;
+
+        for (id, probed) in ids.into_iter().zip(probes) {
+            match probed {
+                Ok(peer) => self.peers.extend([(id, peer)]),
+                Err(error) if error.kind == ErrorKind::Unreachable => {
+                    self.gaps.note_unreachable(id, &error);
+                }
+                Err(_) => {}
+            }
+        }
+    }
+
+    /// Returns `peer` or a new connection, if a broker of this cluster responds on it.
+    async fn probe(&self, id: i32, peer: Option<BrokerConn>) -> Outcome<BrokerConn> {
+        let exchange = async {
+            let mut peer = match peer {
+                Some(peer) => peer,
+                None => self.open(id).await?,
+            };
+            let response = peer.call(&MetadataRequest::default().with_topics(Some(Vec::new()))).await?;
+            if response.cluster_id != self.metadata.cluster_id {
+                let cause = format!("{} belongs to another cluster", peer.address());
+                return Err(Error::new(ErrorKind::Unreachable, cause));
+            }
+            Ok(peer)
+        };
+
+        let limit = (self.timeout / PROBE_TIMEOUT_PART).max(PROBE_TIMEOUT_MIN);
+        tokio::time::timeout(limit, exchange).await.unwrap_or_else(|_| {
+            let cause = format!("no response within {}", humantime::format_duration(limit));
+            Err(Error::new(ErrorKind::Unreachable, cause).help("--timeout waits longer"))
+        })
+    }
+
+    /// Sets the addresses at which brokers are asked until the next metadata. A broker that had another address `before` gets a new attempt.
+    pub fn set_brokers(&mut self, brokers: Vec<MetadataResponseBroker>, before: &[MetadataResponseBroker]) {
+        for broker in &brokers {
+            if before.iter().any(|old| old.node_id == broker.node_id && address_of(old) != address_of(broker))
+            {
+                self.gaps.unreachable.remove(&broker.node_id.0);
+                self.disconnect(broker.node_id.0);
+            }
+        }
+        self.metadata.brokers = brokers;
     }
 
     /// How long a request is repeated. Once the result is incomplete, the rest of it should come soon.

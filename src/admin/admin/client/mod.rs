@@ -14,8 +14,9 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt as _;
 use futures_util::future::{LocalBoxFuture, join_all};
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
 
 use self::incomplete::Gaps;
 use self::offsets::Isolation;
@@ -32,6 +33,9 @@ use crate::security::sasl::{Credentials, Mechanism};
 
 /// The `client.id` that the command line sends to brokers.
 pub const CLIENT_ID: &str = "ketcd-cli";
+
+/// How long a broker of the bootstrap list may be silent before the next one is tried too.
+const NEXT_BOOTSTRAP_AFTER: Duration = Duration::from_millis(500);
 
 /// Connections to the brokers of one cluster.
 pub struct Cluster {
@@ -393,17 +397,27 @@ fn unknown_broker(id: i32) -> Error {
         .help("list the brokers: ketcd cluster")
 }
 
+/// Tries the addresses in their order. An attempt goes on while the next ones begin, so a silent host does not cost the timeout.
 async fn connect_to_any(
     security: &ClientSecurity,
     bootstrap: &[String],
     timeout: Duration,
 ) -> Outcome<BrokerConn> {
     let mut error = Error::invalid("the list of brokers is empty").help("name one: -b HOST:PORT");
-    for address in bootstrap {
-        match BrokerConn::connect_as(security, address, CLIENT_ID, timeout).await {
-            Ok(peer) => return Ok(peer),
-            Err(failed) => error = failed.into(),
+    let mut addresses = bootstrap.iter();
+    let mut attempts = FuturesUnordered::new();
+    loop {
+        if let Some(address) = addresses.next() {
+            attempts.push(BrokerConn::connect_as(security, address, CLIENT_ID, timeout));
+        }
+
+        let Ok(ended) = tokio::time::timeout(NEXT_BOOTSTRAP_AFTER, attempts.next()).await else { continue };
+        match ended {
+            Some(Ok(peer)) => return Ok(peer),
+            // A refused login says more than the timeout of another host, which comes later.
+            Some(Err(failed)) if failed.is_unreachable() && error.kind == ErrorKind::Failed => {}
+            Some(Err(failed)) => error = failed.into(),
+            None => return Err(error),
         }
     }
-    Err(error)
 }

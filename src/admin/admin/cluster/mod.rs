@@ -46,7 +46,7 @@ pub struct Broker {
     pub reachable: bool,
     /// The broker is known, but not registered.
     pub fenced: bool,
-    /// `ok`, `draining`, `drained`, `unreachable` or `away`.
+    /// `ok`, `draining`, `drained` or `unreachable`; without a registration `fenced` if it runs, else `away`.
     pub state: &'static str,
     /// The version of ketcd that it runs.
     pub version: Option<String>,
@@ -127,12 +127,17 @@ fn warnings(reported: &[BrokerProblem]) -> Vec<String> {
     by_text.into_iter().map(line).collect()
 }
 
-/// What is wrong with a broker that does not respond, and the remedy.
+/// What is wrong with a broker that does not respond or is not registered, and the remedy.
 fn offline_problem(seen: &ClusterSnapshot, broker: &Broker) -> Option<String> {
     let Broker { id, host, port, .. } = broker;
     if !broker.fenced {
         return (!broker.reachable).then(|| format!("broker {id} cannot be reached at {host}:{port}"));
     }
+    if broker.reachable {
+        // Its own problems have the cause and the remedy.
+        return Some(format!("broker {id} runs at {host}:{port}, but is not registered in etcd"));
+    }
+
     let mut known = match host.as_str() {
         "" => "it has replicas and is not registered".to_owned(),
         _ => format!("it was last seen at {host}:{port}"),
@@ -153,8 +158,9 @@ fn offline_problem(seen: &ClusterSnapshot, broker: &Broker) -> Option<String> {
 fn brokers(seen: &ClusterSnapshot) -> Vec<Broker> {
     let away = |id| Broker { id, fenced: true, state: "away", ..Broker::default() };
     let mut brokers: BTreeMap<i32, Broker> = BTreeMap::new();
-    for broker in &seen.metadata.brokers {
+    for broker in seen.known_brokers() {
         let id = broker.node_id.0;
+        let fenced = seen.fenced.contains_key(&id);
         let disks = seen.disks.get(&id);
         let status = seen.statuses.get(&id);
         brokers.insert(
@@ -165,7 +171,8 @@ fn brokers(seen: &ClusterSnapshot) -> Vec<Broker> {
                 port: broker.port,
                 rack: broker.rack.as_ref().map(|rack| rack.to_string()),
                 size_bytes: disks.map(|disks| disks.iter().map(|disk| disk.size_bytes).sum()),
-                reachable: !seen.silent.contains(&id),
+                reachable: if fenced { seen.running.contains(&id) } else { !seen.silent.contains(&id) },
+                fenced,
                 state: state_of(seen, id),
                 version: status.map(|status| status.version.clone()),
                 disks: disks.cloned().unwrap_or_default(),
@@ -173,10 +180,6 @@ fn brokers(seen: &ClusterSnapshot) -> Vec<Broker> {
                 ..Broker::default()
             },
         );
-    }
-    // A broker that died a moment ago is still in the list that clients get.
-    for (id, (host, port)) in &seen.fenced {
-        brokers.insert(*id, Broker { host: host.clone(), port: *port, ..away(*id) });
     }
     for partition in seen.metadata.topics.iter().flat_map(|topic| &topic.partitions) {
         for id in &partition.replica_nodes {
@@ -189,14 +192,15 @@ fn brokers(seen: &ClusterSnapshot) -> Vec<Broker> {
     brokers.into_values().collect()
 }
 
-/// The state of a registered broker.
+/// See [`Broker::state`].
 fn state_of(seen: &ClusterSnapshot, id: i32) -> &'static str {
-    let reports =
-        |kind: ProblemKind| seen.problems.iter().any(|it| it.broker == id && it.kind == kind.name());
+    let is_fenced = seen.fenced.contains_key(&id);
     match id {
+        _ if is_fenced && seen.running.contains(&id) => "fenced",
+        _ if is_fenced => "away",
         _ if seen.silent.contains(&id) => "unreachable",
-        _ if reports(ProblemKind::Draining) => "draining",
-        _ if reports(ProblemKind::Drained) => "drained",
+        _ if seen.reports(id, ProblemKind::Draining) => "draining",
+        _ if seen.reports(id, ProblemKind::Drained) => "drained",
         _ => "ok",
     }
 }

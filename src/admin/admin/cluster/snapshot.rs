@@ -12,7 +12,9 @@ use crate::admin::topic::list::is_under_replicated;
 use crate::admin::topic::reassignments::running;
 use crate::client::BrokerConn;
 use crate::client::admin::configs::{Resource, describe_one};
-use crate::client::reports::{DeletedTopic, PROBLEMS_ENTRY, Status, WARNINGS_ENTRY};
+use crate::client::messages::metadata_response::MetadataResponseBroker;
+use crate::client::reports::{DeletedTopic, PROBLEMS_ENTRY, ProblemKind, Status, WARNINGS_ENTRY};
+use crate::security::authorizer::ResourceType;
 
 /// Topics in one DescribeConfigs request.
 const TOPICS_PER_REQUEST: usize = 1_000;
@@ -77,7 +79,9 @@ pub struct ClusterSnapshot {
     pub warnings: Vec<BrokerProblem>,
     /// The topics that can be undeleted. Requested only if a broker is offline.
     pub deleted: Vec<DeletedTopic>,
-    /// Brokers that do not respond.
+    /// Brokers that have responded, with or without a registration.
+    pub running: BTreeSet<i32>,
+    /// Registered brokers that do not respond.
     pub silent: BTreeSet<i32>,
     /// Known brokers without a registration, with their last address.
     pub fenced: BTreeMap<i32, (String, i32)>,
@@ -88,6 +92,32 @@ pub struct ClusterSnapshot {
 }
 
 impl ClusterSnapshot {
+    /// Whether a broker reports a problem of this kind.
+    pub fn reports(&self, id: i32, kind: ProblemKind) -> bool {
+        self.problems.iter().any(|problem| problem.broker == id && problem.kind == kind.name())
+    }
+
+    /// A broker that follows etcd, if another one does not. The metadata may be from that other one: a bootstrap address has no id.
+    fn better_source(&self) -> Option<i32> {
+        let doubt =
+            |id: i32| (self.reports(id, ProblemKind::EtcdUnreachable), self.reports(id, ProblemKind::Fenced));
+        let best = self.running.iter().copied().min_by_key(|id| doubt(*id))?;
+        self.running.iter().any(|id| doubt(*id) > doubt(best)).then_some(best)
+    }
+
+    /// The registered brokers, and the fenced ones at their last address.
+    pub(super) fn known_brokers(&self) -> Vec<MetadataResponseBroker> {
+        let mut brokers = self.metadata.brokers.clone();
+        // A broker that died a moment ago is still in the list that clients get.
+        brokers.retain(|broker| !self.fenced.contains_key(&broker.node_id.0));
+        for (id, (host, port)) in &self.fenced {
+            let broker = MetadataResponseBroker::default().with_node_id(BrokerId(*id));
+            brokers.push(broker.with_host(text(host)).with_port(*port));
+        }
+        brokers.sort_by_key(|broker| broker.node_id.0);
+        brokers
+    }
+
     /// The replicas of a partition without those that it is getting.
     pub fn old_replicas(
         &self,
@@ -100,38 +130,70 @@ impl ClusterSnapshot {
     }
 }
 
-/// Queries every broker.
+/// Queries every broker, also the fenced ones. The metadata is that of a broker that has etcd, if there is one.
 pub async fn collect_snapshot(cluster: &mut Cluster) -> Outcome<ClusterSnapshot> {
-    let mut seen =
-        ClusterSnapshot { metadata: cluster.all_topics().await?.clone(), ..ClusterSnapshot::default() };
-    // A cluster that has just started, or lost its controller, elects one within a moment.
-    for _ in 0..CONTROLLER_POLLS {
-        if seen.metadata.controller_id.0 >= 0 {
-            break;
-        }
-        tokio::time::sleep(CONTROLLER_PAUSE).await;
-        seen.metadata = cluster.all_topics().await?.clone();
+    let mut seen = query_brokers(cluster, &[]).await?;
+    if let Some(id) = seen.better_source()
+        && let Ok(source) = cluster.open(id).await
+    {
+        cluster.first = source;
+        seen = query_brokers(cluster, &seen.known_brokers()).await?;
+        // That broker does not know the user of the web UI.
+        seen.metadata.topics.retain(|topic| cluster.may_describe(ResourceType::Topic, &name_of(topic)));
     }
-    cluster.find_unreachable().await;
-    seen.fenced = fenced(cluster).await?;
+
     seen.min_isr = min_isr(cluster, &seen.metadata).await?;
     if !seen.min_isr.is_empty() {
         // Without permission to list reassignments, new replicas count like others.
         let running = running(cluster, None).await.unwrap_or_default();
         seen.adding = running.into_iter().map(|one| ((one.topic, one.partition), one.adding)).collect();
     }
-    let ids: Vec<i32> = seen.metadata.brokers.iter().map(|broker| broker.node_id.0).collect();
-    for id in ids {
-        if query_broker(cluster, id, &mut seen).await.is_err() {
-            seen.silent.insert(id);
-            cluster.disconnect(id);
-        }
-    }
     if !seen.fenced.is_empty() && seen.silent.is_empty() {
         // The first version of ketcd and Apache Kafka have no such list.
         seen.deleted = deleted(cluster).await.unwrap_or_default();
     }
     Ok(seen)
+}
+
+/// The metadata of the bootstrap broker, and the reports of the brokers that it knows. Those that were asked `before` and did not respond
+/// are asked again only at another address.
+async fn query_brokers(cluster: &mut Cluster, before: &[MetadataResponseBroker]) -> Outcome<ClusterSnapshot> {
+    let metadata = metadata_with_controller(cluster).await?;
+    let mut seen = ClusterSnapshot { metadata, fenced: fenced(cluster).await?, ..ClusterSnapshot::default() };
+    cluster.set_brokers(seen.known_brokers(), before);
+    cluster.find_unreachable().await;
+
+    for id in seen.known_brokers().iter().map(|broker| broker.node_id.0) {
+        let is_registered = !seen.fenced.contains_key(&id);
+        let is_there = is_registered || is_at_last_address(cluster, id).await;
+        if is_there && query_broker(cluster, id, &mut seen).await.is_ok() {
+            seen.running.insert(id);
+            continue;
+        }
+
+        cluster.disconnect(id);
+        if is_registered {
+            seen.silent.insert(id);
+        }
+    }
+    Ok(seen)
+}
+
+/// A cluster that has just started, or lost its controller, elects one within a moment.
+async fn metadata_with_controller(cluster: &mut Cluster) -> Outcome<MetadataResponse> {
+    for _ in 0..CONTROLLER_POLLS {
+        if cluster.all_topics().await?.controller_id.0 >= 0 {
+            return Ok(cluster.metadata.clone());
+        }
+        tokio::time::sleep(CONTROLLER_PAUSE).await;
+    }
+    cluster.all_topics().await.cloned()
+}
+
+/// Another broker may have got the address of a fenced one, but a broker reports problems only under its own id.
+async fn is_at_last_address(cluster: &mut Cluster, id: i32) -> bool {
+    let Ok(peer) = cluster.broker(id).await else { return false };
+    matches!(peer.broker_config_entry(id, PROBLEMS_ENTRY).await, Ok(Some(_)))
 }
 
 /// Adds what one broker reports about itself.

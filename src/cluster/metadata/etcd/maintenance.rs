@@ -13,8 +13,8 @@ use super::members::Members;
 use crate::metadata::context::EtcdContext;
 use crate::metadata::options::MaintenanceOptions;
 
-/// Number of checks per interval while a member is unhealthy.
-const CHECKS_WHILE_WEAK: u32 = 15;
+/// Number of checks per interval while a member is unhealthy, the database is full, or this broker is not registered.
+const CHECKS_WHILE_FAILING: u32 = 15;
 /// Consecutive checks after which unhealthy members are reported, so that a member that starts or restarts is not.
 const WEAK_CHECKS: u64 = 6;
 /// A compaction at this revision removes nothing: etcd says that it is compacted already, if the user may compact.
@@ -78,12 +78,28 @@ pub(in crate::metadata) async fn run(
             log_changes(&database.borrow(), &found);
             database.send_replace(found);
         }
-        let pause = if weak_checks > 0 { options.interval / CHECKS_WHILE_WEAK } else { options.interval };
+
+        let is_failing = weak_checks > 0 || database.borrow().is_full;
+        let early_check = async {
+            if !is_failing {
+                until_not_registered(&context).await;
+            }
+            tokio::time::sleep(options.interval / CHECKS_WHILE_FAILING).await;
+        };
         tokio::select! {
             () = stop.cancelled() => return,
-            () = tokio::time::sleep(pause) => {}
+            () = tokio::time::sleep(options.interval) => {}
+            () = early_check => {}
         }
     }
+}
+
+/// Waits for an image without this broker. An alarm may be the reason why it cannot register again.
+async fn until_not_registered(context: &EtcdContext) {
+    let id = context.session.broker();
+    let mut images = context.cell.images();
+    // The context keeps the sender alive.
+    let _ = images.wait_for(|image| id.is_some_and(|id| !image.brokers.contains_key(&id))).await;
 }
 
 fn log_changes(before: &EtcdDatabase, now: &EtcdDatabase) {

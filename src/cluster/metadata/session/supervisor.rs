@@ -275,6 +275,10 @@ impl Supervisor {
                 RETRY
             }
             Err(error) => {
+                if error == MetadataError::NoSpace {
+                    // The lease may have ended in an outage, which is over now.
+                    self.session.note_reachable();
+                }
                 if self.last_error.as_ref() != Some(&error) {
                     error!(%error, "cannot register again, this broker stays fenced");
                     self.last_error = Some(error);

@@ -55,7 +55,7 @@ export function overview() {
 function summary(cluster) {
   return facts({
     Health: state(cluster.healthy, cluster.healthy ? "healthy" : "not healthy"),
-    Brokers: cluster.brokers.filter((broker) => broker.state !== "away").length,
+    Brokers: cluster.brokers.filter((broker) => !broker.fenced).length,
     Topics: number(cluster.topics),
     Partitions: number(cluster.partitions),
     Cluster: cluster.cluster_id,

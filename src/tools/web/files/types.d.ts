@@ -69,6 +69,7 @@ interface Broker {
   rack: string | null;
   leaders: number;
   replicas: number;
+  fenced: boolean;
   state: string;
   version: string | null;
   disks: Disk[];

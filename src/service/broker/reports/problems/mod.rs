@@ -28,8 +28,9 @@ impl Reports {
         let mut problems = disks::of_directories(&self.cx.log_dirs.directories());
         problems.extend(disks::of_logs(&self.cx.log_dirs.failing()));
         problems.extend(self.of_replication());
-        problems.extend(ended_session(&self.cx.metadata.session()));
-        problems.extend(of_etcd(&self.cx.metadata.etcd_database()));
+        let database = self.cx.metadata.etcd_database();
+        problems.extend(ended_session(&self.cx.metadata.session(), &database));
+        problems.extend(of_etcd(&database));
         problems.extend(self.rolled_back());
         problems.extend(self.restore.held_values());
         problems.extend(accepted_rollback(self.cx.broker_config().etcd.accept_rollback));
@@ -203,7 +204,7 @@ fn damaged_records(damaged: &[DamagedLog]) -> Option<Problem> {
     Some(Problem::new(ProblemKind::DamagedRecords, damaged.len(), text))
 }
 
-fn ended_session(session: &SessionState) -> Option<Problem> {
+fn ended_session(session: &SessionState, database: &EtcdDatabase) -> Option<Problem> {
     let why = session.why.as_deref().unwrap_or("no response");
     let (kind, text) = match (session.outage, session.fenced) {
         (None, false) => return None,
@@ -217,8 +218,9 @@ fn ended_session(session: &SessionState) -> Option<Problem> {
         (Some(outage), true) => (
             ProblemKind::EtcdUnreachable,
             format!(
-                "etcd is unreachable for {} s ({why}), longer than this broker's session: produce with acks=all and fetch go on, \
-                 acks=0 and 1 follow etcd.outage.acks1, changes and failovers wait until etcd is back",
+                "etcd is unreachable for {} s ({why}), longer than this broker's session: check etcd and this broker's link to it; \
+                 brokers that reach etcd take over; if none does, produce with acks=all and fetch go on, acks=0 and 1 follow \
+                 etcd.outage.acks1, changes and failovers wait until etcd is back",
                 outage.as_secs()
             ),
         ),
@@ -226,6 +228,10 @@ fn ended_session(session: &SessionState) -> Option<Problem> {
             ProblemKind::Fenced,
             match &session.why {
                 Some(why) => format!("this broker's session in etcd has ended and it cannot register: {why}"),
+                None if database.is_full => {
+                    "this broker's session in etcd has ended and it cannot register while etcd is full"
+                        .to_owned()
+                }
                 None => "this broker's session in etcd has ended: it registers again by itself".to_owned(),
             },
         ),
@@ -247,17 +253,20 @@ fn of_etcd(database: &EtcdDatabase) -> impl Iterator<Item = Problem> {
 }
 
 fn full_database(database: &EtcdDatabase) -> Option<Problem> {
-    const REPAIR: &str = "compact its history (etcdctl compact) and defragment its members (etcdctl defrag; the leader last, \
-         after etcdctl move-leader), or raise --quota-backend-bytes";
+    let repair = format!(
+        "run `etcdctl compact {} --physical` and, for each member, `etcdctl defrag` (the leader last, after etcdctl move-leader), or \
+         raise --quota-backend-bytes",
+        database.revision
+    );
     let size = database.size_bytes;
     let (kind, text) = if database.is_full {
         let text = format!(
-            "etcd's database is full ({size} bytes) and takes no changes: {REPAIR}, then run etcdctl alarm disarm"
+            "etcd's database is full ({size} bytes) and takes no changes: {repair}; then run `etcdctl alarm disarm`"
         );
         (ProblemKind::EtcdFull, text)
     } else if database.is_nearly_full() {
         let quota = database.quota_bytes.unwrap_or_default();
-        let text = format!("etcd's database has {size} of at most {quota} bytes: {REPAIR}");
+        let text = format!("etcd's database has {size} of at most {quota} bytes: {repair}");
         (ProblemKind::EtcdNearlyFull, text)
     } else {
         return None;
@@ -288,7 +297,9 @@ mod tests {
 
     #[test]
     fn etcd_outage_is_one_problem_before_and_after_session_ends() {
-        let kind = |outage, fenced| ended_session(&session(outage, fenced)).map(|problem| problem.kind);
+        let kind = |outage, fenced| {
+            ended_session(&session(outage, fenced), &EtcdDatabase::default()).map(|problem| problem.kind)
+        };
         assert_eq!(kind(None, false), None);
         assert_eq!(kind(Some(1), false), Some(ProblemKind::EtcdUnreachable));
         assert_eq!(kind(Some(30), true), Some(ProblemKind::EtcdUnreachable));
