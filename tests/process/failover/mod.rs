@@ -6,6 +6,8 @@ mod clients;
 mod controlled_shutdown;
 mod crashes;
 mod damage;
+mod gateway;
+mod health;
 mod nodes;
 mod replacement;
 mod resources;
