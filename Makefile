@@ -5,7 +5,7 @@
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help run build dist image image-sources deny apt-locks release release-program release-images release-chart release-checksums test test-all lint unit properties fuzz fuzz-smoke metadata broker process tiered browser clients groups-long sim sim-transactions sim-tiering sim-bugs cluster chaos operators bank torture steps hostile instructions kubernetes arm upgrades record-release seeded peers bench bench-failover bench-peers bench-topics bench-tiered bench-instructions clean build-needs etcd
+.PHONY: help run build dist image image-sources deny apt-locks release release-program release-images release-chart release-checksums test test-all lint unit properties fuzz fuzz-smoke metadata broker process tiered browser clients groups-long sim sim-transactions sim-tiering sim-bugs cluster chaos links operators bank torture steps hostile instructions kubernetes arm upgrades record-release seeded peers bench bench-failover bench-peers bench-topics bench-tiered bench-instructions clean build-needs etcd
 
 CARGO ?= cargo
 SETUP := tests/setup
@@ -137,6 +137,11 @@ chaos: build-needs etcd ## Test random faults in that cluster; KETCD_CHAOS_{KILL
 	KETCD_CHAOS_NAMES=$${KETCD_CHAOS_NAMES:-5} KETCD_CHAOS_STORE=$${KETCD_CHAOS_STORE:-20} \
 	KETCD_CHAOS_RECORDS=$${KETCD_CHAOS_RECORDS:-1000000} KETCD_CHAOS_BANK=$${KETCD_CHAOS_BANK:-1000000} \
 	$(CARGO) test --release -p ketcd --test system -- --nocapture chaos
+
+links: build-needs etcd ## Test every fault on every link, and print the clients' gaps (needs root); CELLS=text chooses, BROKER=kafka compares
+	@for peer in python java $(filter kafka,$(BROKER)); do $(SETUP)/$$peer.sh || exit 1; done
+	@$(foreach name,CELLS JOBS BROKER SETTINGS FOR,KETCD_LINKS_$(name)='$($(name))') \
+	$(CARGO) test --locked --test manual -- --nocapture links::
 
 bank: ## Test 1,000,000 records in transactions with fewer random faults than `make chaos`, and no tiering; the same variables set the amounts
 	@KETCD_CHAOS_KILLS=$${KETCD_CHAOS_KILLS:-15} KETCD_CHAOS_PARTITIONS=$${KETCD_CHAOS_PARTITIONS:-10} \

@@ -9,4 +9,5 @@
 
 mod instructions;
 mod kubernetes;
+mod links;
 mod upgrades;

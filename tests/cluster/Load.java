@@ -39,6 +39,10 @@ import org.apache.kafka.common.utils.AppInfoParser;
  * <pre>bank ...</pre>
  *
  * runs transactions: {@link Bank}.
+ *
+ * <pre>defaults ...</pre>
+ *
+ * runs every kind of client with default settings: {@link Defaults}.
  */
 class Load {
     static final ObjectMapper JSON = new ObjectMapper();
@@ -76,6 +80,8 @@ class Load {
         listener.start();
         if (arguments[0].equals("bank")) {
             Bank.run(arguments, commands);
+        } else if (arguments[0].equals("defaults")) {
+            Defaults.run(arguments, commands);
         } else {
             new Load(arguments).run(commands);
         }

@@ -7,6 +7,8 @@
         a member of a group: reads what it is given, commits after each batch
     librdkafka.py bank ...
         transactions: see bank.py
+    librdkafka.py defaults ...
+        every kind of client with default settings: see defaults.py
 
 On standard input: `stop` ends the sending, `drain {"0": 17, ...}` the reading as soon as these offsets are reached; the end of the
 input ends everything. A line `{"done": ...}` answers each.
@@ -47,6 +49,12 @@ def bank(*arguments):
     import bank
 
     bank.run(commands, *arguments)
+
+
+def defaults(*arguments):
+    import defaults
+
+    defaults.run(commands, *arguments)
 
 
 def done(what):
@@ -257,4 +265,4 @@ def member(bootstrap, topic, group, name):
 
 if __name__ == "__main__":
     threading.Thread(target=listen, daemon=True).start()
-    {"all": everything, "group": member, "bank": bank}[sys.argv[1]](*sys.argv[2:])
+    {"all": everything, "group": member, "bank": bank, "defaults": defaults}[sys.argv[1]](*sys.argv[2:])

@@ -9,6 +9,7 @@ mod disks;
 mod etcd_outage;
 mod groups;
 mod kills;
+mod links;
 mod name_servers;
 mod network_partitions;
 mod pauses;

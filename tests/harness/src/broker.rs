@@ -95,6 +95,15 @@ impl Broker {
         broker
     }
 
+    /// Apache Kafka with one listener of this name, at an address that the caller has reserved.
+    pub(crate) fn kafka_at(listener: &str, host: &str, port: u16, data: &Path) -> Self {
+        let mut broker = Self { host: host.to_owned(), port, ..Self::kafka(data, &["--quick-start"]) };
+        broker.add_settings(
+            &["listeners", "advertised.listeners"].map(|key| format!("{key}={listener}://{host}:{port}")),
+        );
+        broker
+    }
+
     /// `ketcd broker` with an etcd and more settings. Unless they say otherwise, its lease and its wait for etcd are longer than
     /// [`TIMEOUT`]; [`crate::Etcd::revoke_lease_of`] ends a lease.
     pub fn on_etcd(data: &Path, etcd: &str, settings: &[&str]) -> Self {

@@ -10,8 +10,8 @@ use tempfile::TempDir;
 use crate::client::{self, View};
 use crate::disk::Disk;
 use crate::etcd::{self, Etcd, Host};
-use crate::network::Network;
-use crate::{Broker, TIMEOUT, directory, eventually, name_servers};
+use crate::network::{self, Network};
+use crate::{Broker, Java, TIMEOUT, directory, eventually, name_servers};
 
 /// The TTL of a broker's session in tests of its expiry. On a busy machine, the session of any broker may then end.
 pub const SESSION_TTL: Duration = Duration::from_secs(4);
@@ -26,6 +26,19 @@ const DISK_SIZE: &str = "4G";
 const FIRST_ETCD: u8 = 101;
 /// Port of a broker with its own network namespace.
 const OWN_PORT: u16 = 9092;
+/// The settings of every broker, unless the options replace them.
+const SETTINGS: [&str; 4] = [
+    "default.replication.factor=3",
+    "min.insync.replicas=2",
+    "offsets.topic.num.partitions=5",
+    "transaction.state.log.num.partitions=5",
+];
+/// Kafka's defaults, which its script lowers for a single node.
+const KAFKA_SETTINGS: [&str; 3] = [
+    "offsets.topic.replication.factor=3",
+    "transaction.state.log.replication.factor=3",
+    "transaction.state.log.min.isr=2",
+];
 
 /// Options of a test cluster.
 pub struct Options {
@@ -34,6 +47,8 @@ pub struct Options {
     /// [`etcd::Options::production`], for measurements.
     pub production_etcd: bool,
     pub network: Option<Network>,
+    /// Pairs of servers in the network: the first connects to the second through a proxy ([`Network::stall_proxies`]).
+    pub proxies: Vec<(u8, u8)>,
     /// Whether every broker has its own disk ([`Cluster::disks`]).
     pub disks: bool,
     /// TTL of a broker's session. A test of its expiry asks for [`SESSION_TTL`].
@@ -55,6 +70,7 @@ impl Default for Options {
             etcds: 1,
             production_etcd: false,
             network: None,
+            proxies: Vec::new(),
             disks: false,
             session_ttl: Broker::LONGEST_LEASE,
             replica_lag: LONG_REPLICA_LAG,
@@ -69,6 +85,8 @@ impl Default for Options {
 pub struct Cluster {
     pub brokers: BTreeMap<i32, Broker>,
     pub etcd: Etcd,
+    /// Takes the place of etcd after [`Cluster::start_kafka_in_network`].
+    kafka_controller: Option<Broker>,
     pub network: Option<Network>,
     /// The brokers' disks, with [`Options::disks`]. Must be dropped before `data`, where they are mounted.
     pub disks: BTreeMap<i32, Disk>,
@@ -104,14 +122,14 @@ impl Cluster {
             }
             cluster.brokers.insert(id, broker);
         }
+        cluster.add_proxies(&options.proxies)?;
         cluster.start_all().await;
         Ok(cluster)
     }
 
     /// Three brokers of Apache Kafka, with an etcd of no members. Broker 1 is also the controller, which the others need to stop.
     pub async fn start_kafka() -> Self {
-        let none = etcd::Options { hosts: Vec::new(), ..etcd::Options::default() };
-        let mut cluster = Self::without_brokers(Etcd::start_with(none).await.expect("it needs no program"));
+        let mut cluster = Self::without_servers().await;
         for id in 1..=3 {
             std::fs::create_dir(cluster.data_of(id)).expect("a new directory");
             let mut arguments = vec!["--node".to_owned(), id.to_string()];
@@ -125,11 +143,63 @@ impl Cluster {
         cluster
     }
 
+    /// Brokers of Apache Kafka, and a controller on the host of etcd. Of the options it takes the brokers, network, proxies and settings.
+    pub async fn start_kafka_in_network(options: Options) -> Result<Self, String> {
+        if let Some(why) = Java::Kafka.missing() {
+            return Err(why);
+        }
+        let mut cluster = Self::without_servers().await;
+        cluster.network = options.network;
+        cluster.settings = options.settings;
+
+        cluster.kafka_controller =
+            Some(cluster.kafka_node(FIRST_ETCD, "controller", "CONTROLLER")?.started());
+        for id in 1..=options.brokers {
+            let broker = cluster.kafka_node(u8::try_from(id).expect("few brokers"), "broker", "PLAINTEXT")?;
+            cluster.brokers.insert(id, broker);
+        }
+        cluster.add_proxies(&options.proxies)?;
+        cluster.start_all().await;
+        Ok(cluster)
+    }
+
+    fn kafka_node(&mut self, number: u8, role: &str, listener: &str) -> Result<Broker, String> {
+        let data = self.data_of(number.into());
+        std::fs::create_dir(&data).expect("a new directory");
+
+        let network = self.network.as_mut().expect("a cluster with a network");
+        let mut node = Broker::kafka_at(listener, &network.add(number)?, OWN_PORT, &data);
+        node.add_settings(&[
+            format!("node.id={number}"),
+            format!("process.roles={role}"),
+            format!("controller.quorum.voters={FIRST_ETCD}@{}:{OWN_PORT}", network::address(FIRST_ETCD)),
+        ]);
+        node.add_settings(&SETTINGS);
+        node.add_settings(&KAFKA_SETTINGS);
+        node.add_settings(&self.settings);
+        Ok(node.under(&network.inside(number)))
+    }
+
+    fn add_proxies(&mut self, pairs: &[(u8, u8)]) -> Result<(), String> {
+        for &(from, to) in pairs {
+            let is_etcd = to == FIRST_ETCD && self.kafka_controller.is_none();
+            let port = if is_etcd { self.etcd.port() } else { OWN_PORT };
+            self.network.as_mut().expect("a cluster with a network").add_proxy(from, to, port)?;
+        }
+        Ok(())
+    }
+
+    async fn without_servers() -> Self {
+        let none = etcd::Options { hosts: Vec::new(), ..etcd::Options::default() };
+        Self::without_brokers(Etcd::start_with(none).await.expect("it needs no program"))
+    }
+
     fn without_brokers(etcd: Etcd) -> Self {
         let (brokers, disks) = (BTreeMap::new(), BTreeMap::new());
         Self {
             brokers,
             etcd,
+            kafka_controller: None,
             network: None,
             disks,
             data: directory(),
@@ -162,14 +232,9 @@ impl Cluster {
     }
 
     fn broker(&mut self, id: i32) -> Result<Broker, String> {
-        let mut settings = vec![
-            format!("node.id={id}"),
-            format!("etcd.session.ttl={}s", self.session_ttl.as_secs()),
-            "default.replication.factor=3".to_owned(),
-            "min.insync.replicas=2".to_owned(),
-            "offsets.topic.num.partitions=5".to_owned(),
-            "transaction.state.log.num.partitions=5".to_owned(),
-        ];
+        let mut settings =
+            vec![format!("node.id={id}"), format!("etcd.session.ttl={}s", self.session_ttl.as_secs())];
+        settings.extend(SETTINGS.map(str::to_owned));
         settings.extend(self.settings.iter().map(|setting| setting.replace("{id}", &id.to_string())));
         let settings: Vec<&str> = settings.iter().map(String::as_str).collect();
         let (data, endpoint) = (self.data_of(id), self.etcd.endpoint());
@@ -269,7 +334,7 @@ impl Cluster {
         self.network.as_mut().expect("a cluster with a network").cut_both(one, other);
     }
 
-    /// Ends all packet loss.
+    /// Ends all faults of the network.
     pub fn heal(&mut self) {
         if let Some(network) = &mut self.network {
             network.heal();
@@ -277,7 +342,7 @@ impl Cluster {
     }
 
     /// The number of an etcd member in the network.
-    pub fn etcd_host(number: usize) -> u8 {
+    pub const fn etcd_host(number: usize) -> u8 {
         FIRST_ETCD + number as u8
     }
 

@@ -6,6 +6,7 @@
 //! | give brokers an S3 server with faults | [`Bucket`] |
 //! | run a command of ketcd, or another program | [`program`], [`Process`], [`Java`] |
 //! | send requests | [`client`]; [`load`] for many clients whose results are checked |
+//! | break links between servers | [`network`]; [`links`] under the load of clients with default settings |
 //! | wait | [`eventually`], with the one [`TIMEOUT`] |
 //! | share the machine with other tests | [`Ports`], [`Weight`], [`directory`] |
 //! | measure | [`measure`]; [`logs`] without a broker |
@@ -24,6 +25,7 @@ pub mod cluster;
 pub mod disk;
 pub mod etcd;
 mod java;
+pub mod links;
 pub mod load;
 pub mod logs;
 pub mod measure;

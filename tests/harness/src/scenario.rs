@@ -14,10 +14,17 @@ pub fn run(scenario: impl Future<Output = ()>) {
 /// [`run`] in a new network namespace. The scenario is skipped if the machine does not allow that.
 pub fn run_in_network<F: Future<Output = ()>>(scenario: impl FnOnce(Network) -> F + Send) {
     let _permit = Weight::Heavy.take();
+    in_network(scenario).unwrap_or_else(|why| skip(&why));
+}
+
+/// Runs a scenario in a new network namespace at once, without a weight. The error says that the machine does not allow that.
+pub fn in_network<F: Future<Output: Send>>(
+    scenario: impl FnOnce(Network) -> F + Send,
+) -> Result<F::Output, String> {
     in_thread(|| match network() {
-        Ok(network) => block_on(scenario(network)),
-        Err(why) => skip(&format!("no network namespaces here: {why}")),
-    });
+        Ok(network) => Ok(block_on(scenario(network))),
+        Err(why) => Err(format!("no network namespaces here: {why}")),
+    })
 }
 
 /// Whether the machine allows network namespaces.

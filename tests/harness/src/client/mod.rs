@@ -21,7 +21,8 @@ pub use records::{
     produce_request, produce_values, records_of, values_of,
 };
 pub use topics::{
-    BROKER, GROUP, TOPIC, alter_config, create_on, create_topic, new_topic, request_topic, try_create_topic,
+    BROKER, GROUP, TOPIC, alter_config, assigned_topic, create_on, create_topic, new_topic, request_topic,
+    try_create_topic,
 };
 pub use transactions::begin_transaction;
 

@@ -1,6 +1,8 @@
 //! Creates topics and changes settings.
 
-use ketcd::client::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use ketcd::client::messages::create_topics_request::{
+    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
+};
 use ketcd::client::messages::create_topics_response::CreatableTopicResult;
 use ketcd::client::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use ketcd::client::messages::{CreateTopicsRequest, IncrementalAlterConfigsRequest};
@@ -25,6 +27,15 @@ pub fn new_topic(name: &str, partitions: i32, replicas: i16, configs: &[(&str, &
         .with_num_partitions(partitions)
         .with_replication_factor(replicas)
         .with_configs(configs.iter().map(config).collect())
+}
+
+/// A topic to create, with the replicas of each partition.
+pub fn assigned_topic(name: &str, partitions: &[&[i32]]) -> CreatableTopic {
+    let assignments = (0..).zip(partitions).map(|(index, replicas)| {
+        let ids = replicas.iter().map(|&id| id.into()).collect();
+        CreatableReplicaAssignment::default().with_partition_index(index).with_broker_ids(ids)
+    });
+    new_topic(name, -1, -1, &[]).with_assignments(assignments.collect())
 }
 
 /// Sends one CreateTopics request.

@@ -211,7 +211,7 @@ impl History {
     }
 
     /// Writes the lines to a file.
-    fn save(&self, path: &Path) -> std::io::Result<()> {
+    pub(crate) fn save(&self, path: &Path) -> std::io::Result<()> {
         let mut file = std::io::BufWriter::new(std::fs::File::create(path)?);
         for entry in &self.lock().entries {
             serde_json::to_writer(&mut file, entry)?;

@@ -1,8 +1,11 @@
 //! A network for one test: each server has its own network namespace, and the test's namespace is the router. Packets between any
-//! two servers can be dropped silently, in one direction or in both.
+//! two servers can be dropped silently or delayed, in one direction or in both. No route leads out of it.
 //!
 //! The thread that creates the network must be alone in a new namespace ([`crate::scenario::run_in_network`]). Clients run there too. Child
 //! processes hold the namespaces, not names, so nothing is left after the test.
+
+mod proxy;
+mod shaper;
 
 use std::collections::BTreeMap;
 use std::io::Read as _;
@@ -11,12 +14,19 @@ use std::os::fd::AsFd as _;
 use std::process::{Child, Stdio};
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
 
+pub use self::shaper::Shape;
 use crate::name_servers::NameServers;
 use crate::process::command;
 
 /// The servers' addresses are `10.200.N.2`, the router's `10.200.N.1`.
 pub(crate) const NET: &str = "10.200";
+/// The routing table that delivers packets to the router's proxies. Each shaper has one of the tables after it.
+const PROXY_TABLE: usize = 1000;
+/// An Ethernet address that no device has.
+const NOBODY: &str = "02:00:00:00:00:01";
 
 /// One server's namespace; it exists as long as the process that holds it.
 struct Host {
@@ -28,6 +38,12 @@ pub struct Network {
     hosts: BTreeMap<u8, Host>,
     /// Directed pairs whose packets are dropped.
     cuts: Vec<(u8, u8)>,
+    /// Directed pairs whose packets pass a shaper.
+    shaped: Vec<(u8, u8)>,
+    silent_hosts: Vec<u8>,
+    are_proxies_stalled: watch::Sender<bool>,
+    /// Shapers and proxies. A shaper outlives its fault, so that the packets in its queue still arrive.
+    tasks: JoinSet<()>,
     /// After [`Network::with_names`].
     pub name_servers: Option<NameServers>,
 }
@@ -41,7 +57,15 @@ impl Network {
             let path = format!("/proc/sys/net/ipv4/{key}");
             std::fs::write(&path, value).map_err(|error| format!("{path}: {error}"))?;
         }
-        Ok(Self { hosts: BTreeMap::new(), cuts: Vec::new(), name_servers: None })
+        Ok(Self {
+            hosts: BTreeMap::new(),
+            cuts: Vec::new(),
+            shaped: Vec::new(),
+            silent_hosts: Vec::new(),
+            are_proxies_stalled: watch::Sender::new(false),
+            tasks: JoinSet::new(),
+            name_servers: None,
+        })
     }
 
     /// Adds name servers. The brokers of a cluster then reach each other and etcd by names; clients still use addresses.
@@ -65,19 +89,21 @@ impl Network {
         self.hosts.insert(number, Host { holder });
         started.map_err(|error| format!("no namespace for a server: {error}"))?;
         let (here, there) = (format!("{NET}.{number}.1"), address(number));
-        let link = format!("host{number}");
+        let link = device(number);
         run("ip", &["link", "add", &link, "type", "veth", "peer", "name", "eth0", "netns", &pid])?;
         run("ip", &["addr", "add", &format!("{here}/24"), "dev", &link])?;
         run("ip", &["link", "set", &link, "up"])?;
-        let inside = |arguments: &[&str]| {
-            let net = format!("--net=/proc/{pid}/ns/net");
-            run("nsenter", &[&[net.as_str(), "--", "ip"], arguments].concat())
-        };
+        let inside = |arguments: &[&str]| self.ip_inside(number, arguments);
         inside(&["link", "set", "lo", "up"])?;
         inside(&["addr", "add", &format!("{there}/24"), "dev", "eth0"])?;
         inside(&["link", "set", "eth0", "up"])?;
         inside(&["route", "add", "default", "via", &here])?;
         Ok(there)
+    }
+
+    fn ip_inside(&self, number: u8, arguments: &[&str]) -> Result<(), String> {
+        let net = format!("--net=/proc/{}/ns/net", self.hosts[&number].holder.id());
+        run("nsenter", &[&[net.as_str(), "--", "ip"], arguments].concat())
     }
 
     /// The command prefix that runs a program in a server's namespace.
@@ -111,16 +137,64 @@ impl Network {
         self.cut(other, one);
     }
 
-    /// Whether any packets are dropped.
-    pub const fn has_cuts(&self) -> bool {
-        !self.cuts.is_empty()
+    /// Drops all packets from and to a server, also those of clients.
+    pub fn silence(&mut self, number: u8) {
+        self.wrong_neighbours("replace", number);
+        self.silent_hosts.push(number);
     }
 
-    /// Stops dropping packets.
+    /// Makes a server and the router send their frames to nobody. A routing rule would give an error to the clients, which run in the router.
+    fn wrong_neighbours(&self, verb: &str, number: u8) {
+        let router = format!("{NET}.{number}.1");
+        run("ip", &["neigh", verb, &address(number), "lladdr", NOBODY, "dev", &device(number)]).unwrap();
+        self.ip_inside(number, &["neigh", verb, &router, "lladdr", NOBODY, "dev", "eth0"]).unwrap();
+    }
+
+    /// Delays or drops packets from one server to another, also those of open connections.
+    pub fn shape(&mut self, from: u8, to: u8, shape: Shape) {
+        let table = (PROXY_TABLE + 1 + self.tasks.len()).to_string();
+        let name = format!("shaper{table}");
+        self.tasks.spawn(shaper::forward(shaper::open(&name).expect("a TUN device"), shape));
+
+        run("ip", &["link", "set", &name, "up"]).unwrap();
+        run("ip", &["route", "add", "default", "dev", &name, "table", &table]).unwrap();
+        divert(from, to, &table).unwrap();
+        self.shaped.push((from, to));
+    }
+
+    /// Leads the connections from one server to a port of another through a proxy. No other packet passes in that direction any more.
+    pub fn add_proxy(&mut self, from: u8, to: u8, port: u16) -> Result<(), String> {
+        let server = format!("{}:{port}", address(to)).parse().expect("an address");
+        let listener = proxy::listen(&device(from), server).map_err(|error| format!("no proxy: {error}"))?;
+        self.tasks.spawn(proxy::serve(listener, self.are_proxies_stalled.subscribe()));
+
+        let table = PROXY_TABLE.to_string();
+        run("ip", &["route", "replace", "local", "default", "dev", "lo", "table", &table])?;
+        divert(from, to, &table)
+    }
+
+    /// The proxies accept connections and bytes, but forward them only after [`Network::heal`].
+    pub fn stall_proxies(&mut self) {
+        self.are_proxies_stalled.send_replace(true);
+    }
+
+    /// Whether any link drops all packets.
+    pub const fn has_cuts(&self) -> bool {
+        !self.cuts.is_empty() || !self.silent_hosts.is_empty()
+    }
+
+    /// Ends all faults.
     pub fn heal(&mut self) {
         for (from, to) in self.cuts.drain(..) {
             rule("del", from, to);
         }
+        for (from, to) in self.shaped.drain(..) {
+            run("ip", &["rule", "del", "iif", &device(from), "to", &address(to)]).unwrap();
+        }
+        for number in std::mem::take(&mut self.silent_hosts) {
+            self.wrong_neighbours("del", number);
+        }
+        self.are_proxies_stalled.send_replace(false);
     }
 }
 
@@ -136,6 +210,16 @@ impl Drop for Network {
 /// The address of a server.
 pub fn address(number: u8) -> String {
     format!("{NET}.{number}.2")
+}
+
+/// The router's device that leads to a server.
+fn device(number: u8) -> String {
+    format!("host{number}")
+}
+
+/// Routes the packets from one server to another by this table. What a shaper or a proxy sends on does not match the rule again.
+fn divert(from: u8, to: u8, table: &str) -> Result<(), String> {
+    run("ip", &["rule", "add", "iif", &device(from), "to", &address(to), "table", table])
 }
 
 /// A routing rule that drops forwarded packets silently, also those of open connections, without a packet filter.
