@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use harness::certificates::Authority;
-use harness::client::{batch, fetch_partition, fetch_request, named, now_ms, produce, text};
+use harness::client::{batch, fetch_partition, fetch_request, named, now_ms, produce, produce_request, text};
 use harness::{TIMEOUT, eventually};
 use ketcd::client::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use ketcd::client::messages::create_acls_request::AclCreation;
@@ -413,6 +413,28 @@ async fn client_that_poses_as_follower_gets_no_records_and_moves_nothing() {
     let posing = request.with_replica_id(BrokerId(0));
     let refused = bob.call_at(&posing, 12).await.unwrap();
     assert_eq!((refused.error_code, refused.responses.len()), (CLUSTER_AUTHORIZATION_FAILED, 0));
+    secured.broker.stop().await;
+}
+
+/// Rule X10. There is no broker 7, so a request that is forwarded closes the connection.
+#[tokio::test]
+async fn request_is_forwarded_to_another_broker_only_with_the_permissions_of_a_broker() {
+    const CLUSTER_ACTION: i8 = 9;
+    const ALTER: i8 = 7;
+    let secured = SecureBroker::start(&[]).await;
+    let topic = topic(&mut secured.admin().await, "relayed").await.name;
+    let bob = (Mechanism::Scram(Hash::Sha256), "bob", "builder");
+    let mut bob = secured.connect("SASL_SSL", Some(bob)).await.unwrap();
+    bob.set_client_id("ketcd-relay-to-7");
+
+    for missing in [CLUSTER_ACTION, ALTER] {
+        let refused = produce(&mut bob, &topic, 0, batch(&["a"])).await;
+        assert_eq!(refused.error_code, ErrorCode::TopicAuthorizationFailed.code());
+        secured.allow("bob", missing, 4, "kafka-cluster").await;
+    }
+
+    let forwarded = bob.call_at(&produce_request(&topic, 0, -1, Some(batch(&["a"]))), 12).await;
+    assert!(matches!(forwarded, Err(ClientError::Closed { .. })), "{forwarded:?}");
     secured.broker.stop().await;
 }
 

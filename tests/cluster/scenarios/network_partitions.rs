@@ -25,11 +25,13 @@ fn broker_cut_off_from_other_brokers_loses_no_record() {
     });
 }
 
-/// N1 with a minimum of two in-sync replicas: a leader without followers acknowledges nothing and shrinks its ISR to itself.
+/// N1 with a minimum of two in-sync replicas.
 #[test]
-fn leader_without_followers_acknowledges_nothing() {
+fn without_early_reactions_a_leader_without_followers_acknowledges_nothing_until_it_is_drained() {
     scenario::run_in_network(|network| async {
-        let options = Options { network: Some(network), replica_lag: REPLICA_LAG, ..Options::default() };
+        let settings = vec!["broker.link.timeout.ms=0".to_owned()];
+        let options =
+            Options { network: Some(network), settings, replica_lag: REPLICA_LAG, ..Options::default() };
         let Some(mut cluster) = cluster(options).await else { return };
         let load = Load::start(&cluster, Workload { once: 6, ..Workload::default() }).await;
         for id in [2, 3] {
@@ -41,7 +43,14 @@ fn leader_without_followers_acknowledges_nothing() {
         let alone = |view: &client::View| led.iter().all(|p| view.partitions[p].isr == [leader]);
         cluster.until(TOPIC, "its in-sync replicas are itself", alone).await;
         load.assert_no_acks(&led).await;
+
+        let id = leader.to_string();
+        cluster.brokers[&leader].run(&["cluster", "drain", &id]).ok();
+        let without_it = |view: &client::View| led.iter().all(|p| !view.partitions[p].isr.contains(&leader));
+        cluster.until(TOPIC, "the others go on without it", without_it).await;
+
         cluster.heal();
+        cluster.brokers[&leader].run(&["cluster", "drain", &id, "--undo"]).ok();
         load.finish(&mut cluster).await;
     });
 }

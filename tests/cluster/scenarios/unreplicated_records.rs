@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use harness::client::View;
 use harness::cluster::Options;
-use harness::load::faults::{self, InjectedFaults};
+use harness::load::faults::{self, Cut, InjectedFaults};
 use harness::load::{Load, TOPIC, Workload, replicas};
 use harness::{Cluster, eventually, pause, scenario};
 
@@ -29,6 +29,41 @@ fn elr_member_leads_after_last_in_sync_replica_lost_records() {
 #[test]
 fn records_that_only_a_dead_leader_had_are_truncated_when_it_returns() {
     scenario::run(divergence(None));
+}
+
+/// Rule L15: the leader cannot tell followers without power from broken links.
+#[test]
+fn leader_that_handed_over_to_followers_without_power_leads_again_with_all_records() {
+    scenario::run_in_network(|network| async {
+        let Some(mut cluster) = cluster(Options { network: Some(network), ..Options::default() }).await
+        else {
+            return;
+        };
+        let mut load = Load::start(&cluster, Workload { once: 0, clients: 0, ..Workload::default() }).await;
+        load.senders_stop().await;
+        let (leader, led) = faults::a_leader(&cluster).await;
+        let followers: Vec<i32> = cluster.ids().into_iter().filter(|&id| id != leader).collect();
+
+        // No broker may see the connections of another one close.
+        followers.iter().for_each(|&id| cluster.freeze(id));
+        Cut::FromBrokers.make(&mut cluster, leader);
+        for &id in &followers {
+            cluster.kill(id);
+            lose_page_cache(&cluster, id);
+        }
+        let view =
+            cluster.until(TOPIC, "the leader has handed over", |view| view.led_by(leader).is_empty()).await;
+        assert!(led.iter().all(|index| view.partitions[index].isr.contains(&leader)), "{view:?}");
+
+        for &id in &followers {
+            cluster.end_session(id).await;
+        }
+        cluster.heal();
+        for id in followers {
+            cluster.restart(id).await;
+        }
+        load.finish(&mut cluster).await;
+    });
 }
 
 /// All brokers die. One of them also loses its page cache, and restarts first (N42; rules B2, U1).

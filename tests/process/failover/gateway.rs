@@ -1,5 +1,6 @@
 //! A link between one broker and etcd that a test can stop.
 
+use harness::cluster::SESSION_TTL;
 use harness::etcd::Release;
 use harness::{Cluster, Ports, Process};
 
@@ -23,5 +24,11 @@ impl Gateway {
         cluster.at(id).add_settings(&[format!("etcd.endpoints=http://{}", ports.address())]);
         cluster.restart(id).await;
         Self { process, _ports: ports }
+    }
+
+    /// As [`Gateway::for_broker`]. The broker loses its registration soon after the gateway is frozen.
+    pub async fn with_short_lease(cluster: &mut Cluster, id: i32) -> Self {
+        cluster.at(id).add_settings(&[format!("etcd.session.ttl={}s", SESSION_TTL.as_secs())]);
+        Self::for_broker(cluster, id).await
     }
 }

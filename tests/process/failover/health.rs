@@ -1,6 +1,5 @@
 //! What `ketcd cluster health` says about brokers that are silent, or that run without a registration.
 
-use harness::cluster::SESSION_TTL;
 use harness::etcd::Release;
 use harness::{Broker, directory, eventually, process, program};
 use serde_json::{Value, json};
@@ -34,12 +33,6 @@ fn says(report: &Value, text: &str) -> bool {
     report["problems"].to_string().contains(text)
 }
 
-/// Broker 1 loses its registration soon after this gateway is frozen.
-async fn with_short_lease_behind_gateway(brokers: &mut Brokers) -> Gateway {
-    brokers.at(1).add_settings(&[format!("etcd.session.ttl={}s", SESSION_TTL.as_secs())]);
-    Gateway::for_broker(brokers, 1).await
-}
-
 fn etcdctl(brokers: &Brokers, arguments: &str) {
     let mut command = process::command(Release::Current.etcdctl().unwrap());
     command.args(["--endpoints", &brokers.etcd.endpoint(), "--command-timeout=60s"]);
@@ -50,7 +43,7 @@ fn etcdctl(brokers: &Brokers, arguments: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_broker_shows_that_one_runs_without_etcd() {
     let Some(mut brokers) = Brokers::start(&[]).await else { return };
-    let gateway = with_short_lease_behind_gateway(&mut brokers).await;
+    let gateway = Gateway::with_short_lease(&mut brokers, 1).await;
     brokers.create_topic(2, "t", &[&[1, 2, 3]], &[]).await;
 
     gateway.process.freeze();
@@ -75,7 +68,7 @@ async fn every_broker_shows_that_one_runs_without_etcd() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn full_etcd_is_named_after_the_leases_have_ended_and_its_repair_brings_the_cluster_back() {
     let Some(mut brokers) = Brokers::start(&[]).await else { return };
-    let gateway = with_short_lease_behind_gateway(&mut brokers).await;
+    let gateway = Gateway::with_short_lease(&mut brokers, 1).await;
     brokers.create_topic(2, "t", &[&[1, 2, 3]], &[]).await;
 
     // The lease of broker 1 ends in an outage.

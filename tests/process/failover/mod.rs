@@ -6,6 +6,7 @@ mod clients;
 mod controlled_shutdown;
 mod crashes;
 mod damage;
+mod deposed;
 mod gateway;
 mod health;
 mod nodes;
