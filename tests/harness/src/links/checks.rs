@@ -1,5 +1,6 @@
 //! What must hold during a fault and after it. A check that fails is noted and the cell goes on, so that it still has its figures.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -58,23 +59,25 @@ impl Checks {
     }
 
     /// Notes the first change of a leader or an ISR, if the fault must not cause any.
-    pub async fn watch_partitions(&self, before: &[PartitionView]) -> Infallible {
+    pub async fn watch_partitions(&self, before: &BTreeMap<String, PartitionView>) -> Infallible {
         while self.cell.is_harmless() {
             pause(INTERVAL).await;
             let now = self.partitions().await;
-            if let Some((before, now)) = before.iter().zip(&now).find(|(before, now)| before != now) {
-                self.fail(format!("a partition has changed from {before:?} to {now:?}"));
+            if let Some((name, was)) = before.iter().find(|&(name, was)| now.get(name) != Some(was)) {
+                self.fail(format!("{name} has changed from {was:?} to {:?}", now.get(name)));
                 break;
             }
         }
         std::future::pending().await
     }
 
-    /// The partitions of all topics that the clients use.
-    pub async fn partitions(&self) -> Vec<PartitionView> {
-        let mut partitions = Vec::new();
+    /// The partitions of all topics that the clients use, by name.
+    pub async fn partitions(&self) -> BTreeMap<String, PartitionView> {
+        let mut partitions = BTreeMap::new();
         for topic in topics() {
-            partitions.extend(client::view(&self.brokers, topic).await.partitions.into_values());
+            for (index, partition) in client::view(&self.brokers, topic).await.partitions {
+                partitions.insert(format!("{topic}-{index}"), partition);
+            }
         }
         partitions
     }

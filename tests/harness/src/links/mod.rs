@@ -169,6 +169,6 @@ fn keep_logs(cluster: &Cluster, checks: &Checks, folder: &Path) -> io::Result<()
             None => fs::write(file, fs::read(broker.data().join("server.out"))?)?,
         }
     }
-    fs::write(folder.join("events.log"), checks.events.lock().join("\n"))?;
+    fs::write(folder.join("events.log"), checks.events.lock().join("\n") + "\n")?;
     checks.history.save(&folder.join("clients.jsonl"))
 }
