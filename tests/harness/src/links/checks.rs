@@ -33,10 +33,15 @@ pub(super) struct Checks {
 impl Checks {
     /// Waits until the clients go on and health names the fault.
     pub async fn until_fault_is_handled(&self) {
+        let mut flows = Flow::ALL.to_vec();
+        if self.cell.ends_all_leases() {
+            flows.retain(|&flow| flow != Flow::AcksOne);
+        }
+
         let since = now_ms();
         // A client may wait for a silent host several times in a row.
         let limit = if self.cell.silent_broker().is_some() { 2 * TIMEOUT } else { TIMEOUT };
-        let goes_on = async || Progress::of(&self.history).goes_on_after(since);
+        let goes_on = async || Progress::of(&self.history).goes_on_after(since, &flows);
         let is_right = async || self.health(|health| health.is_right(self.cell)).await;
         tokio::join!(
             self.until("clients go on during the fault", limit, goes_on),
@@ -54,7 +59,7 @@ impl Checks {
         self.until(&format!("the cluster is healthy {when}"), 2 * TIMEOUT, is_whole).await;
 
         let since = now_ms();
-        let goes_on = async || Progress::of(&self.history).goes_on_after(since);
+        let goes_on = async || Progress::of(&self.history).goes_on_after(since, &Flow::ALL);
         self.until(&format!("clients go on {when}"), TIMEOUT, goes_on).await;
     }
 
