@@ -1,5 +1,6 @@
 //! What must hold during a fault and after it. A check that fails is noted and the cell goes on, so that it still has its figures.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -32,10 +33,15 @@ pub(super) struct Checks {
 impl Checks {
     /// Waits until the clients go on and health names the fault.
     pub async fn until_fault_is_handled(&self) {
+        let mut flows = Flow::ALL.to_vec();
+        if self.cell.ends_all_leases() {
+            flows.retain(|&flow| flow != Flow::AcksOne);
+        }
+
         let since = now_ms();
         // A client may wait for a silent host several times in a row.
         let limit = if self.cell.silent_broker().is_some() { 2 * TIMEOUT } else { TIMEOUT };
-        let goes_on = async || Progress::of(&self.history).goes_on_after(since);
+        let goes_on = async || Progress::of(&self.history).goes_on_after(since, &flows);
         let is_right = async || self.health(|health| health.is_right(self.cell)).await;
         tokio::join!(
             self.until("clients go on during the fault", limit, goes_on),
@@ -53,28 +59,30 @@ impl Checks {
         self.until(&format!("the cluster is healthy {when}"), 2 * TIMEOUT, is_whole).await;
 
         let since = now_ms();
-        let goes_on = async || Progress::of(&self.history).goes_on_after(since);
+        let goes_on = async || Progress::of(&self.history).goes_on_after(since, &Flow::ALL);
         self.until(&format!("clients go on {when}"), TIMEOUT, goes_on).await;
     }
 
     /// Notes the first change of a leader or an ISR, if the fault must not cause any.
-    pub async fn watch_partitions(&self, before: &[PartitionView]) -> Infallible {
+    pub async fn watch_partitions(&self, before: &BTreeMap<String, PartitionView>) -> Infallible {
         while self.cell.is_harmless() {
             pause(INTERVAL).await;
             let now = self.partitions().await;
-            if let Some((before, now)) = before.iter().zip(&now).find(|(before, now)| before != now) {
-                self.fail(format!("a partition has changed from {before:?} to {now:?}"));
+            if let Some((name, was)) = before.iter().find(|&(name, was)| now.get(name) != Some(was)) {
+                self.fail(format!("{name} has changed from {was:?} to {:?}", now.get(name)));
                 break;
             }
         }
         std::future::pending().await
     }
 
-    /// The partitions of all topics that the clients use.
-    pub async fn partitions(&self) -> Vec<PartitionView> {
-        let mut partitions = Vec::new();
+    /// The partitions of all topics that the clients use, by name.
+    pub async fn partitions(&self) -> BTreeMap<String, PartitionView> {
+        let mut partitions = BTreeMap::new();
         for topic in topics() {
-            partitions.extend(client::view(&self.brokers, topic).await.partitions.into_values());
+            for (index, partition) in client::view(&self.brokers, topic).await.partitions {
+                partitions.insert(format!("{topic}-{index}"), partition);
+            }
         }
         partitions
     }
