@@ -5,6 +5,8 @@ mod admin;
 mod copy;
 mod deregistration;
 mod images;
+mod links;
+mod logins;
 mod long;
 mod maintenance;
 mod outage;

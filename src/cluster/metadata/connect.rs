@@ -19,9 +19,9 @@ use super::etcd::members::Members;
 use super::handle::{Inner, Metadata, Task};
 use super::keys::first_after_rollback;
 use super::options::MetadataOptions;
-use super::session::Session;
 use super::session::register::Registrar;
 use super::session::supervisor::Supervisor;
+use super::session::{Session, probe};
 use super::watch::ImageWatcher;
 use crate::types::{BrokerId, task};
 
@@ -47,10 +47,11 @@ impl Metadata {
                 clock: options.clock.clone(),
             };
             let maintenance_options = options.maintenance;
-            let members = Members::new(&options.connection)?;
+            let members = Members::of(&context.connector);
             // Without a limit for etcd there is none for the first image either.
             let image_timeout = options.start_timeout.max(FIRST_IMAGE_TIMEOUT);
-            let registrar = Registrar::new(Arc::clone(&context.session), options.clone())?;
+            let registrar =
+                Registrar::new(Arc::clone(&context.session), &context.connector, options.clone())?;
             let state_file = registrar.state_file.clone();
             let closing = CancellationToken::new();
             let feed_closing = CancellationToken::new();
@@ -93,6 +94,10 @@ impl Metadata {
                 &runtime,
                 maintenance::run(context.clone(), members, maintenance_options, found, feed_closing),
             );
+            let probed = context.clone();
+            task::spawn_on(&runtime, async move {
+                probe::run(&probed.connector, &probed.keys, &probed.session).await
+            });
             let metadata = Self(Arc::new(Inner {
                 context,
                 producer_ids: Arc::new(ProducerIds::new(state_file, first_producer_id)),
@@ -114,7 +119,8 @@ impl Metadata {
         Box::pin(async move {
             let mut wait = options.start_wait();
             let session = Session::new(options.clock.clone(), options.registration.clone(), true);
-            let mut registrar = Registrar::new(Arc::new(session), options)?;
+            let connector = Connector::new(options.connection.clone())?;
+            let mut registrar = Registrar::new(Arc::new(session), &connector, options)?;
             loop {
                 match registrar.choose_node_id().await {
                     Err(error) => {

@@ -106,7 +106,7 @@ impl StoredCluster {
 
     /// Changes from `revision` on.
     pub async fn watch(&self, revision: i64) -> Result<EntryStream, MetadataError> {
-        let (requests, stream) = self.connector.watch(&self.keys, revision).await?.split();
+        let (requests, stream) = self.connector.watch(&self.keys, revision).await?.response.split();
         Ok(EntryStream { _requests: requests, responses: Responses::new(stream, 0), keys: self.keys.clone() })
     }
 }

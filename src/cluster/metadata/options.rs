@@ -25,7 +25,7 @@ pub struct ConnectionOptions {
     pub is_login_optional: bool,
     /// TLS; `None`: plain text.
     pub tls: Option<TlsOptions>,
-    /// Maximum wait for one response.
+    /// Maximum wait for one response, unless the last responses were slow.
     pub request_timeout: Duration,
 }
 

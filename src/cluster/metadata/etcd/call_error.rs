@@ -13,7 +13,11 @@ const LEASE_GONE: &str = "lease not found";
 /// Part of etcd's message when a client authenticates although authentication is disabled.
 pub(super) const AUTH_DISABLED: &str = "authentication is not enabled";
 /// Part of etcd's message for an unauthenticated request.
-pub(super) const AUTH_REQUIRED: &str = "user name is empty";
+const AUTH_REQUIRED: &str = "user name is empty";
+/// Part of etcd's message for an auth token that has expired, or that this member does not know.
+const TOKEN_INVALID: &str = "invalid auth token";
+/// Part of etcd's message for an auth token from before a change of users or roles.
+const TOKEN_OLD: &str = "auth store is old";
 
 /// Why a call failed. Retries, waits and responses to clients follow from this classification alone.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -62,7 +66,7 @@ impl CallError {
         if says(&["authentication failed", AUTH_DISABLED, AUTH_REQUIRED]) {
             return Self::Operator(why);
         }
-        if says(&["not supported for learner", "too many requests", "auth store is old"]) {
+        if says(&["not supported for learner", "too many requests", TOKEN_OLD]) {
             return Self::Transient { why, changed_nothing: true };
         }
         match status.code() {
@@ -80,6 +84,21 @@ impl CallError {
             | Code::AlreadyExists => Self::Request(why),
             _ => Self::Transient { changed_nothing: not_sent || connect_failed(&status), why },
         }
+    }
+
+    /// `what` got no response in time, and may still take effect.
+    pub(in crate::metadata) fn timed_out(what: &str) -> Self {
+        Self::Transient { why: format!("{what} timed out"), changed_nothing: false }
+    }
+
+    pub(super) fn not_sent(why: impl Into<String>) -> Self {
+        Self::Transient { why: why.into(), changed_nothing: true }
+    }
+
+    /// Whether etcd refuses the auth token, or has enabled authentication since the last login.
+    pub(super) fn needs_login(&self) -> bool {
+        let why = self.to_string();
+        [TOKEN_INVALID, TOKEN_OLD, AUTH_REQUIRED].iter().any(|text| why.contains(text))
     }
 
     /// Whether the requested revision is compacted.

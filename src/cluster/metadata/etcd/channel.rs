@@ -2,11 +2,15 @@
 
 use std::time::Duration;
 
-use etcd_client::{Channel, Error};
-use hyper::Uri;
+use etcd_client::{Channel, Client, ConnectOptions, Error};
+use hyper::header::HeaderValue;
+use hyper::{Request, Uri};
 use hyper_util::rt::TokioIo;
 use tonic::transport::Endpoint;
+use tower::ServiceExt as _;
+use tower::util::BoxCloneSyncService;
 
+use super::call_error::CallError;
 use super::tls;
 use crate::metadata::options::ConnectionOptions;
 use crate::net;
@@ -14,17 +18,22 @@ use crate::net;
 /// Time between HTTP/2 pings. Not below 5 s: etcd closes connections that ping more often
 /// (`--grpc-keepalive-min-time`). Pings only detect dead connections; the deadlines of calls detect a frozen server.
 const PING_INTERVAL: Duration = Duration::from_secs(6);
+/// The key of a read that only shows how etcd responds.
+pub(super) const UNUSED_KEY: &str = "/ketcd";
 
 /// The `host:port` of an endpoint; `None` if it is malformed.
 pub(in crate::metadata) fn address(endpoint: &str) -> Option<String> {
     Some(net::address_of_url(&endpoint.parse().ok()?))
 }
 
-/// A channel that connects with its first call.
-pub(in crate::metadata) fn open(endpoint: &str, options: &ConnectionOptions) -> Result<Channel, Error> {
+/// A channel that connects with its first call. `timeout` applies to connecting and to pings.
+pub(in crate::metadata) fn open(
+    endpoint: &str,
+    options: &ConnectionOptions,
+    timeout: Duration,
+) -> Result<Channel, Error> {
     let url: Uri = url(endpoint, options.tls.is_some()).parse()?;
     let is_encrypted = url.scheme_str() == Some("https");
-    let timeout = options.request_timeout;
     let mut endpoint = Endpoint::from(url)
         .http2_keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(timeout)
@@ -39,6 +48,30 @@ pub(in crate::metadata) fn open(endpoint: &str, options: &ConnectionOptions) -> 
             .map(|connection| TokioIo::new(connection.socket))
     };
     Ok(Channel::Tonic(endpoint.connect_with_connector_lazy(tower::service_fn(connect))))
+}
+
+/// A client that sends `token` with its calls. The crate's own login would belong to one connection.
+pub(super) async fn client(mut channel: Channel, token: Option<HeaderValue>) -> Result<Client, CallError> {
+    if let Some(mut token) = token {
+        token.set_sensitive(true);
+        let add_token = move |mut request: Request<tonic::body::Body>| {
+            request.headers_mut().insert("token", token.clone());
+            request
+        };
+        channel = Channel::Custom(BoxCloneSyncService::new(channel.map_request(add_token)));
+    }
+
+    let options = ConnectOptions::new().with_require_leader(true);
+    Client::from_channel(channel, Some(options)).await.map_err(|error| CallError::of(error, true))
+}
+
+/// Waits until the member serves a read, or refuses it to this user.
+pub(super) async fn responds(channel: Channel, token: Option<HeaderValue>) -> Result<(), CallError> {
+    let read = client(channel, token).await?.get(UNUSED_KEY, None).await;
+    match read.map_err(|error| CallError::of(error, true)) {
+        Err(error @ CallError::Transient { .. }) => Err(error),
+        _ => Ok(()),
+    }
 }
 
 fn url(endpoint: &str, has_tls: bool) -> String {

@@ -7,13 +7,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_client::{
-    Client, ConnectOptions, Error, GetOptions, GetResponse, LeaseKeepAliveStream, LeaseKeeper, WatchOptions,
+    Channel, Client, Error, GetOptions, GetResponse, LeaseKeepAliveStream, LeaseKeeper, WatchOptions,
     WatchStream,
 };
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, TryFutureExt as _};
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
-use super::call_error::{AUTH_DISABLED, AUTH_REQUIRED, CallError};
+use super::call_error::CallError;
+use super::login::{Identity, Login};
+use super::response_time::ResponseTime;
 use super::{channel, tls};
 use crate::metadata::error::MetadataError;
 use crate::metadata::keys::{Keys, prefix_end};
@@ -32,19 +35,62 @@ pub struct Connector(Arc<Inner>);
 
 struct Inner {
     options: ConnectionOptions,
-    state: Mutex<CurrentClient>,
-    /// Held while a client connects, so that concurrent calls authenticate only once.
-    connecting: tokio::sync::Mutex<()>,
+    state: Mutex<Current>,
+    login: Arc<Login>,
+    response_time: ResponseTime,
+    /// Notified when a connection is dropped.
+    failures: Notify,
 }
 
 #[derive(Default)]
-struct CurrentClient {
-    client: Option<Client>,
-    is_authenticated: bool,
+struct Current {
+    channel: Option<Channel>,
     /// Index of the endpoint in use.
     endpoint: usize,
-    /// Increases with each dropped client.
+    /// Increases with each dropped connection.
     generation: u64,
+}
+
+/// One connection of a [`Connector`]. Its streams go on when the connector has moved to another one.
+pub struct Connection {
+    channel: Channel,
+    /// For [`Connector::failed`].
+    pub generation: u64,
+}
+
+/// A response, and the connection on which it came.
+pub struct Served<T> {
+    pub response: T,
+    pub connection: Connection,
+}
+
+/// An open stream of renewals.
+pub struct KeepAlive {
+    requests: LeaseKeeper,
+    responses: LeaseKeepAliveStream,
+    /// That of its connection.
+    pub generation: u64,
+}
+
+impl KeepAlive {
+    /// Renews the lease, without a time limit. Returns the granted time to live.
+    pub async fn renew(&mut self) -> Result<Duration, CallError> {
+        let exchange = async {
+            self.requests.keep_alive().await?;
+            self.responses.message().await
+        };
+        match exchange.await {
+            Ok(Some(response)) if response.ttl() > 0 => {
+                Ok(Duration::from_secs(response.ttl().unsigned_abs()))
+            }
+            Ok(Some(_)) => Err(CallError::LeaseGone),
+            // The server ended the stream, for example because its leader or the password has changed.
+            Ok(None) | Err(_) => {
+                let why = "the lease keep-alive stream ended".to_owned();
+                Err(CallError::Transient { why, changed_nothing: false })
+            }
+        }
+    }
 }
 
 impl Connector {
@@ -67,166 +113,219 @@ impl Connector {
             let invalid = |why| MetadataError::InvalidOption { option: "etcd.tls", why };
             tls::read(tls).map_err(|error| invalid(error.to_string()))?;
         }
-        let (state, connecting) = (Mutex::default(), tokio::sync::Mutex::default());
-        Ok(Self(Arc::new(Inner { options, state, connecting })))
+
+        let login = Arc::new(Login::new(&options));
+        let response_time = ResponseTime::new(options.request_timeout);
+        Ok(Self::from_parts(options, login, response_time))
     }
 
-    /// The current client, or a new one for the next endpoint.
-    fn client(&self) -> BoxFuture<'_, Result<(Client, u64), Error>> {
-        Box::pin(async move {
-            let _connecting = self.0.connecting.lock().await;
-            let (endpoint, generation) = {
-                let state = self.0.state.lock();
-                if let Some(client) = &state.client {
-                    return Ok((client.clone(), state.generation));
-                }
-                (self.endpoint(&state), state.generation)
-            };
-            let endpoint = endpoint.ok_or_else(|| Error::InvalidArgs("no endpoint".into()))?;
-            let (client, is_authenticated) = match self.open(endpoint, true).await {
-                Err(error)
-                    if self.0.options.is_login_optional && error.to_string().contains(AUTH_DISABLED) =>
-                {
-                    (self.open(endpoint, false).await?, false)
-                }
-                connected => (connected?, self.0.options.user.is_some()),
-            };
-            let mut state = self.0.state.lock();
-            if state.generation == generation && state.client.is_none() {
-                (state.client, state.is_authenticated) = (Some(client.clone()), is_authenticated);
-            }
-            Ok((client, generation))
-        })
+    fn from_parts(options: ConnectionOptions, login: Arc<Login>, response_time: ResponseTime) -> Self {
+        Self(Arc::new(Inner {
+            options,
+            state: Mutex::default(),
+            login,
+            response_time,
+            failures: Notify::new(),
+        }))
     }
 
-    fn endpoint(&self, state: &CurrentClient) -> Option<&str> {
+    /// A connector that begins at the current endpoint, and shares the login and the response time. It may belong to another runtime.
+    pub(in crate::metadata) fn with_own_connection(&self) -> Self {
+        let other =
+            Self::from_parts(self.0.options.clone(), Arc::clone(&self.0.login), self.0.response_time.clone());
+        other.0.state.lock().endpoint = self.0.state.lock().endpoint;
+        other
+    }
+
+    /// A connector to one member, which shares only the login.
+    pub(super) fn only_to(&self, endpoint: &str) -> Self {
+        let options = ConnectionOptions { endpoints: vec![endpoint.to_owned()], ..self.0.options.clone() };
+        let response_time = ResponseTime::new(options.request_timeout);
+        Self::from_parts(options, Arc::clone(&self.0.login), response_time)
+    }
+
+    pub(super) fn endpoints(&self) -> &[String] {
+        &self.0.options.endpoints
+    }
+
+    /// The current connection, or a new one to the next endpoint.
+    fn connection(&self) -> Result<Connection, CallError> {
+        let mut state = self.0.state.lock();
+        if let Some(channel) = state.channel.clone() {
+            return Ok(Connection { channel, generation: state.generation });
+        }
+
+        let endpoint = self.endpoint(&state).ok_or_else(|| CallError::not_sent("no endpoint"))?;
+        let channel = channel::open(endpoint, &self.0.options, self.0.response_time.longest_timeout())
+            .map_err(|error| CallError::of(error, true))?;
+        state.channel = Some(channel.clone());
+        Ok(Connection { channel, generation: state.generation })
+    }
+
+    fn endpoint(&self, state: &Current) -> Option<&str> {
         let endpoints = &self.0.options.endpoints;
         endpoints.get(state.endpoint % endpoints.len()).map(String::as_str)
     }
 
-    /// Waits until the name of the next endpoint has an address, unless there is a client.
+    /// Waits until the name of the next endpoint has an address, unless there is a connection.
     async fn until_resolved(&self) -> Result<(), CallError> {
         let endpoint = {
             let state = self.0.state.lock();
-            self.endpoint(&state).filter(|_| state.client.is_none())
+            self.endpoint(&state).filter(|_| state.channel.is_none())
         };
         let Some(address) = endpoint.and_then(channel::address) else { return Ok(()) };
         // A later change to another endpoint must not have to wait for a slow name server.
         for other in self.0.options.endpoints.iter().filter_map(|endpoint| channel::address(endpoint)) {
             net::look_up_ahead(&other);
         }
-        let failed =
-            |error| CallError::Transient { why: format!("{address}: {error}"), changed_nothing: true };
+        let failed = |error| CallError::not_sent(format!("{address}: {error}"));
         net::until_resolved(&address).await.map_err(failed)
     }
 
-    async fn open(&self, endpoint: &str, logs_in: bool) -> Result<Client, Error> {
-        let options = &self.0.options;
-        let mut connect = ConnectOptions::new().with_require_leader(true);
-        if logs_in && let (Some(user), Some(password)) = (&options.user, &options.password) {
-            // The crate could renew an expired auth token, but only with the same password: a new connection reads it again.
-            let unreadable = || Error::InvalidArgs("etcd.password cannot be read now".into());
-            connect = connect.with_user(user, password.read().ok_or_else(unreadable)?);
+    /// Whether etcd has authentication. A token does not show that: it may be from an etcd that was lost, and its successor ignores it.
+    pub(super) async fn has_authentication(&self) -> Result<bool, CallError> {
+        let channel = self.connection()?.channel;
+        let mut anonymous = channel::client(channel.clone(), None).await?;
+        let read = async move {
+            anonymous.get(channel::UNUSED_KEY, None).await.map_err(|error| CallError::of(error, true))
+        };
+        match self.0.response_time.within_timeout(Box::pin(read)).await {
+            None => return Err(CallError::timed_out("request")),
+            Some(Err(error)) if error.needs_login() => return Ok(true),
+            Some(_) => {}
         }
-        Client::from_channel(channel::open(endpoint, options)?, Some(connect)).await
+
+        // A client certificate may stand for a user, so only a new login can tell.
+        if let Some(identity) = self.0.login.current() {
+            self.0.login.forget(&identity);
+        }
+        Ok(self.0.login.identity(&channel, &self.0.response_time).await? != Identity::Anonymous)
     }
 
-    /// Whether the last client has authenticated.
-    pub(super) fn is_authenticated(&self) -> bool {
-        self.0.state.lock().is_authenticated
-    }
-
-    /// Drops the current client. Running calls keep it.
+    /// Drops the current connection. Running calls keep it.
     pub fn reset(&self) {
         self.failed(self.generation());
     }
 
-    /// Identifies the current client, for [`Connector::failed`].
+    /// Identifies the current connection, for [`Connector::failed`].
     pub fn generation(&self) -> u64 {
         self.0.state.lock().generation
     }
 
-    /// Drops the client of `generation` if it is still the current one, so that the next call connects to the next endpoint.
+    /// Drops the connection of `generation` if it is still the current one, so that the next call connects to the next endpoint.
     pub fn failed(&self, generation: u64) {
         let mut state = self.0.state.lock();
         if state.generation == generation {
             state.generation += 1;
             state.endpoint = state.endpoint.wrapping_add(1);
-            state.client = None;
+            state.channel = None;
+            self.0.failures.notify_one();
         }
     }
 
-    /// Maximum wait for one response.
-    pub fn request_timeout(&self) -> Duration {
-        self.0.options.request_timeout
+    /// Waits until a connection was dropped since the last such wait. Only one task may use this.
+    pub(in crate::metadata) async fn until_failure(&self) {
+        self.0.failures.notified().await;
     }
 
-    /// Runs one call with the usual deadline: see [`Connector::call_within`].
+    /// Maximum wait for one response. It is longer than the configured one while etcd is slow.
+    pub fn request_timeout(&self) -> Duration {
+        self.0.response_time.timeout()
+    }
+
+    pub(in crate::metadata) fn response_time(&self) -> &ResponseTime {
+        &self.0.response_time
+    }
+
+    /// Runs one call with a deadline. If a server did not accept it, it is sent to the next endpoint immediately; an expired auth token is
+    /// renewed in the same way. The first DNS lookup of a name does not count towards the deadline.
     pub(in crate::metadata) async fn call<T, F>(
         &self,
         call: impl Fn(Client) -> F + Send + Sync,
     ) -> Result<T, CallError>
     where
-        F: Future<Output = Result<T, Error>> + Send,
+        T: Send + 'static,
+        F: Future<Output = Result<T, Error>> + Send + 'static,
     {
-        self.call_within(self.request_timeout(), call).await
+        Ok(self.call_any_endpoint(call).await?.response)
     }
 
-    /// Runs one call with a deadline. If a server did not accept it, it is sent to the next endpoint immediately; an expired auth token is
-    /// renewed in the same way. The first DNS lookup of a name does not count towards the deadline.
-    async fn call_within<T, F>(
+    async fn call_any_endpoint<T, F>(
         &self,
-        deadline: Duration,
         call: impl Fn(Client) -> F + Send + Sync,
-    ) -> Result<T, CallError>
+    ) -> Result<Served<T>, CallError>
     where
-        F: Future<Output = Result<T, Error>> + Send,
+        T: Send + 'static,
+        F: Future<Output = Result<T, Error>> + Send + 'static,
     {
-        let mut until = tokio::time::Instant::now() + deadline;
         for _ in &self.0.options.endpoints {
-            match self.call_once(&mut until, &call).await {
+            match self.call_once(&call).await {
                 Err(CallError::Transient { changed_nothing: true, .. }) => {}
                 other => return other,
             }
         }
-        self.call_once(&mut until, &call).await
+        self.call_once(&call).await
     }
 
-    async fn call_once<T, F>(
-        &self,
-        until: &mut tokio::time::Instant,
-        call: impl Fn(Client) -> F + Send,
-    ) -> Result<T, CallError>
+    async fn call_once<T, F>(&self, call: impl Fn(Client) -> F + Send) -> Result<Served<T>, CallError>
     where
-        F: Future<Output = Result<T, Error>> + Send,
+        T: Send + 'static,
+        F: Future<Output = Result<T, Error>> + Send + 'static,
     {
-        let (generation, begun) = (self.generation(), tokio::time::Instant::now());
-        let resolved = self.until_resolved().await;
-        *until += begun.elapsed();
-        resolved.inspect_err(|_| self.failed(generation))?;
-        let attempt = async {
-            let (client, generation) = self.client().await.map_err(|error| (error, generation, true))?;
-            call(client).await.map_err(|error| (error, generation, false))
-        };
-        let (error, generation) = match tokio::time::timeout_at(*until, attempt).await {
-            Ok(Ok(response)) => return Ok(response),
-            Ok(Err((error, generation, not_sent))) => (CallError::of(error, not_sent), generation),
-            Err(_) => {
-                let why = "request timed out".to_owned();
-                (CallError::Transient { why, changed_nothing: false }, generation)
-            }
-        };
-        let error = match error {
-            // Authentication was enabled after this client had connected.
-            CallError::Operator(why) if self.0.options.user.is_some() && why.contains(AUTH_REQUIRED) => {
-                CallError::Transient { why, changed_nothing: true }
-            }
-            error => error,
-        };
-        if matches!(error, CallError::Transient { .. }) {
-            self.failed(generation);
+        let Served { response: identity, connection } = self.connect().await?;
+        let client = channel::client(connection.channel.clone(), identity.token()).await?;
+        let request = call(client).map_err(|error| CallError::of(error, false));
+
+        match self.0.response_time.within_timeout(Box::pin(request)).await {
+            Some(Ok(response)) => Ok(Served { response, connection }),
+            Some(Err(error)) => Err(self.after_error(error, &connection, &identity)),
+            None => Err(self.after_timeout(connection, identity)),
         }
-        Err(error)
+    }
+
+    /// Connects and logs in, as far as that is necessary.
+    fn connect(&self) -> BoxFuture<'_, Result<Served<Identity>, CallError>> {
+        Box::pin(async move {
+            let generation = self.generation();
+            let connection = self.until_resolved().await.and_then(|()| self.connection());
+            let connection = connection.inspect_err(|_| self.failed(generation))?;
+
+            let identity = self.0.login.identity(&connection.channel, &self.0.response_time).await;
+            let response = identity.inspect_err(|_| self.failed(connection.generation))?;
+            Ok(Served { response, connection })
+        })
+    }
+
+    fn after_error(&self, mut error: CallError, connection: &Connection, identity: &Identity) -> CallError {
+        if self.0.options.user.is_some() && error.needs_login() {
+            self.0.login.forget(identity);
+            error = CallError::Transient { why: error.to_string(), changed_nothing: true };
+        }
+        if matches!(error, CallError::Transient { .. }) {
+            self.failed(connection.generation);
+        }
+        error
+    }
+
+    fn after_timeout(&self, connection: Connection, identity: Identity) -> CallError {
+        // One check is enough for all calls of a connection.
+        if self.generation() == connection.generation {
+            self.0.login.check_token(connection.channel, identity, &self.0.response_time);
+        }
+        self.failed(connection.generation);
+        CallError::timed_out("request")
+    }
+
+    /// The revision of etcd, from a linearizable read of `key` on this very connection. It has no time limit, and does not log in.
+    pub async fn revision_on(&self, connection: &Connection, key: Vec<u8>) -> Result<i64, CallError> {
+        let token = self.0.login.current().and_then(|identity| identity.token());
+        let mut client = channel::client(connection.channel.clone(), token).await?;
+
+        let read = client
+            .get(key, Some(GetOptions::new().with_count_only()))
+            .map_err(|error| CallError::of(error, false));
+        let response = self.0.response_time.clone().measure(read).await?;
+        Ok(response.header().map_or(0, etcd_client::ResponseHeader::revision))
     }
 
     /// A linearizable read of a key or a range.
@@ -323,26 +422,21 @@ impl Connector {
     }
 
     /// Opens a stream of renewals and renews once. The crate reports a missing lease with a separate error.
-    pub async fn keep_alive(
-        &self,
-        lease: i64,
-        deadline: Duration,
-    ) -> Result<(LeaseKeeper, LeaseKeepAliveStream), CallError> {
-        self.call_within(deadline, move |client: Client| async move {
-            client.lease_client().keep_alive(lease).await
-        })
-        .await
+    pub async fn keep_alive(&self, lease: i64) -> Result<KeepAlive, CallError> {
+        let open = move |client: Client| async move { client.lease_client().keep_alive(lease).await };
+        let Served { response: (requests, responses), connection } = self.call_any_endpoint(open).await?;
+        Ok(KeepAlive { requests, responses, generation: connection.generation })
     }
 
     /// Opens a watch on all keys of a cluster, starting with the events of `revision`.
-    pub async fn watch(&self, keys: &Keys, revision: i64) -> Result<WatchStream, CallError> {
+    pub async fn watch(&self, keys: &Keys, revision: i64) -> Result<Served<WatchStream>, CallError> {
         let from = keys.prefix().as_bytes().to_vec();
         let options = WatchOptions::new()
             .with_range(prefix_end(&from))
             .with_start_revision(revision)
             .with_progress_notify()
             .with_fragment();
-        self.call(|client: Client| {
+        self.call_any_endpoint(|client: Client| {
             let (from, options) = (from.clone(), Some(options.clone()));
             let mut client = client.watch_client().max_decoding_message_size(DECODED_BYTES_MAX);
             async move { client.watch(from, options).await }

@@ -17,11 +17,13 @@ pub struct Members(Vec<(String, Connector)>);
 
 impl Members {
     pub fn new(options: &ConnectionOptions) -> Result<Self, MetadataError> {
-        let connect = |endpoint: &String| {
-            let options = ConnectionOptions { endpoints: vec![endpoint.clone()], ..options.clone() };
-            Ok((endpoint.clone(), Connector::new(options)?))
-        };
-        options.endpoints.iter().map(connect).collect::<Result<_, _>>().map(Self)
+        Ok(Self::of(&Connector::new(options.clone())?))
+    }
+
+    /// The members at the endpoints of `connector`, with its login.
+    pub(in crate::metadata) fn of(connector: &Connector) -> Self {
+        let connect = |endpoint: &String| (endpoint.clone(), connector.only_to(endpoint));
+        Self(connector.endpoints().iter().map(connect).collect())
     }
 
     /// A sentence about each member that is missing, learning or behind. `working` reaches any member that works.
@@ -106,8 +108,10 @@ impl Members {
             }
             None => {}
         }
-        let added =
-            connector.call(|mut client: Client| async move { client.member_add([peer_url], None).await });
+        let added = connector.call(|mut client: Client| {
+            let urls = [peer_url.to_owned()];
+            async move { client.member_add(urls, None).await }
+        });
         added.await.map_err(|error| error.about("the addition of the member"))?;
         Ok(InitialState::Existing)
     }

@@ -3,9 +3,11 @@
 pub(super) mod call_error;
 mod channel;
 pub(super) mod client;
+mod enable_auth;
 mod login;
 pub(super) mod maintenance;
 pub mod member_data;
 pub mod members;
+mod response_time;
 pub(super) mod start_wait;
 mod tls;

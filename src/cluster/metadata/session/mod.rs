@@ -3,7 +3,10 @@
 //! The supervisor ([`supervisor`]) runs on its own thread and writes [`Session`]; every thread reads it. A lease shows liveness
 //! only (rule E5). This module decides when this broker must regard *itself* as fenced.
 
+pub(super) mod outage;
+pub(super) mod probe;
 pub(super) mod register;
+mod renewals;
 pub(super) mod supervisor;
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -15,6 +18,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use uuid::Uuid;
 
+use self::outage::{Outages, Traffic};
 use super::error::MetadataError;
 use super::image::ClusterImage;
 use super::keys::BrokerImage;
@@ -28,7 +32,7 @@ pub struct SessionState {
     pub broker_epoch: BrokerEpoch,
     /// The lease of the registration.
     pub lease: i64,
-    /// Whether etcd responded to the last request.
+    /// Whether etcd responds: to renewals, to other requests, and on the watch.
     pub reachable: bool,
     /// For how long etcd has not responded.
     pub outage: Option<Duration>,
@@ -71,8 +75,7 @@ pub(super) struct Session {
     deadline_ms: AtomicU64,
     /// Epoch of a registration that is gone from etcd. Overrides every renewal of its lease.
     lost_epoch: AtomicI64,
-    outage: Mutex<Option<Outage>>,
-    outage_total_ms: AtomicU64,
+    outages: Mutex<Outages>,
     refusal: Mutex<Option<MetadataError>>,
     refused: AtomicBool,
     /// Wakes the feed after each refusal: only the feed can prove that etcd again has the state that this broker knows.
@@ -91,11 +94,6 @@ pub(super) struct Session {
     newest_image: Mutex<Arc<ClusterImage>>,
     /// Wakes the supervisor before its next regular check.
     pub wake: Notify,
-}
-
-struct Outage {
-    since: Duration,
-    why: String,
 }
 
 impl Session {
@@ -150,7 +148,7 @@ impl Session {
         self.check_registration(&self.newest_image.lock());
         self.set_deadline(deadline);
         self.registrations.send_replace(epoch);
-        self.note_reachable();
+        self.note_reachable(Traffic::Lease);
     }
 
     fn set_deadline(&self, deadline: Duration) {
@@ -170,25 +168,19 @@ impl Session {
     }
 
     /// Notes that etcd responded.
-    pub fn note_reachable(&self) {
-        let ended = self.outage.lock().take();
-        if let Some(outage) = ended {
-            let lasted = self.clock.elapsed().saturating_sub(outage.since);
-            let lasted_ms = u64::try_from(lasted.as_millis()).unwrap_or(u64::MAX);
-            self.outage_total_ms.fetch_add(lasted_ms, Ordering::Relaxed);
-            info!(outage_ms = lasted_ms, "etcd is reachable again");
+    pub fn note_reachable(&self, traffic: Traffic) {
+        let ended = self.outages.lock().works(traffic, self.clock.elapsed());
+        if let Some(lasted) = ended {
+            let outage_ms = u64::try_from(lasted.as_millis()).unwrap_or(u64::MAX);
+            info!(outage_ms, "etcd is reachable again");
         }
     }
 
     /// Notes that etcd did not respond.
-    pub fn note_unreachable(&self, why: &str) {
-        let mut outage = self.outage.lock();
-        match &mut *outage {
-            Some(outage) => why.clone_into(&mut outage.why),
-            None => {
-                warn!(why, "etcd is unreachable: requests are still served, metadata changes wait");
-                *outage = Some(Outage { since: self.clock.elapsed(), why: why.to_owned() });
-            }
+    pub fn note_unreachable(&self, traffic: Traffic, why: &str) {
+        let begins = self.outages.lock().fails(traffic, why, self.clock.elapsed());
+        if begins {
+            warn!(why, "etcd is unreachable: requests are still served, metadata changes wait");
         }
     }
 
@@ -218,29 +210,23 @@ impl Session {
         self.refused.load(Ordering::Acquire)
     }
 
-    /// Fails immediately while etcd does not respond.
+    /// Fails immediately while etcd does not even respond to renewals. In any other outage, a small change may still succeed.
     pub fn check_reachable(&self) -> Result<(), MetadataError> {
         if let Some(error) = &*self.refusal.lock() {
             return Err(error.clone());
         }
-        match &*self.outage.lock() {
-            Some(outage) => Err(MetadataError::Unreachable {
-                why: outage.why.clone(),
-                since: self.clock.elapsed().saturating_sub(outage.since),
-            }),
-            None => Ok(()),
-        }
+
+        let outages = self.outages.lock();
+        let Some(why) = outages.cause_of(Traffic::Lease) else { return Ok(()) };
+        Err(MetadataError::Unreachable {
+            why,
+            since: outages.current(self.clock.elapsed()).unwrap_or_default(),
+        })
     }
 
     /// Total time without a response, the current outage included.
     pub fn outage_total(&self) -> Duration {
-        let current = self.outage_so_far().unwrap_or_default();
-        Duration::from_millis(self.outage_total_ms.load(Ordering::Relaxed)) + current
-    }
-
-    fn outage_so_far(&self) -> Option<Duration> {
-        let outage = self.outage.lock();
-        outage.as_ref().map(|outage| self.clock.elapsed().saturating_sub(outage.since))
+        self.outages.lock().total(self.clock.elapsed())
     }
 
     /// Notes that data may have been lost: the next registration reports it.
@@ -324,15 +310,15 @@ impl Session {
 
     pub fn state(&self, image: &ClusterImage) -> SessionState {
         let refusal = self.refusal.lock().as_ref().map(ToString::to_string);
-        let why = self.outage.lock().as_ref().map(|o| o.why.clone());
-        let outage = self.outage_so_far();
+        let outages = self.outages.lock();
+        let outage = outages.current(self.clock.elapsed());
         SessionState {
             broker_id: self.broker().unwrap_or(BrokerId(-1)),
             broker_epoch: self.epoch(),
             lease: self.lease(),
             reachable: outage.is_none(),
             outage,
-            why: refusal.or(why),
+            why: refusal.or_else(|| outages.cause()),
             fenced: self.is_fenced(),
             remaining: self.remaining(),
             controller: self.controller(image),
@@ -441,7 +427,7 @@ mod tests {
         let clock = Clock::manual(1_000);
         let session = registered(&clock);
         assert_eq!(session.check_reachable(), Ok(()));
-        session.note_unreachable("frozen");
+        session.note_unreachable(Traffic::Lease, "frozen");
         clock.advance(Duration::from_secs(3));
         let since = Duration::from_secs(3);
         assert_eq!(
@@ -449,7 +435,7 @@ mod tests {
             Err(MetadataError::Unreachable { why: "frozen".into(), since })
         );
         assert_eq!(session.state(&ClusterImage::default()).outage, Some(since));
-        session.note_reachable();
+        session.note_reachable(Traffic::Lease);
         assert_eq!(session.check_reachable(), Ok(()));
         assert_eq!(session.outage_total(), since);
     }

@@ -58,12 +58,16 @@ pub(in crate::metadata) struct Registrar {
 }
 
 impl Registrar {
-    /// Creates a registrar with a separate etcd connection.
-    pub fn new(session: Arc<Session>, options: MetadataOptions) -> Result<Self, MetadataError> {
+    /// Creates a registrar with a separate etcd connection, and the login of `connector`.
+    pub fn new(
+        session: Arc<Session>,
+        connector: &Connector,
+        options: MetadataOptions,
+    ) -> Result<Self, MetadataError> {
         let state_file = StateFile::open(&options.state_dir)?;
         Ok(Self {
             session,
-            connector: Connector::new(options.connection.clone())?,
+            connector: connector.with_own_connection(),
             keys: options.keys(),
             last_run: state_file.state(),
             node_id: options.node_id,

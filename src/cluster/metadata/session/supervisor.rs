@@ -8,23 +8,20 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use etcd_client::{LeaseKeepAliveStream, LeaseKeeper};
 use ketcd_base::{debug, error, info, warn};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
+use super::Session;
+use super::outage::Traffic;
 use super::register::{AcceptedRegistration, Registrar};
-use super::{Session, deadline_of};
+use super::renewals::{RETRY, Renewal, Renewals};
 use crate::metadata::error::MetadataError;
-use crate::metadata::etcd::call_error::CallError;
-use crate::metadata::keys::Key;
 use crate::metadata::restore::detection::STALE_READS_MAX;
 use crate::metadata::txn::{Outcome, builders};
 use crate::types::{BrokerEpoch, task};
 
-/// Time between attempts while etcd does not respond.
-const RETRY: Duration = Duration::from_millis(500);
 /// Time between attempts to register again if an operator has to act.
 const REFUSED_RETRY: Duration = Duration::from_secs(5);
 /// Maximum wait for the revocation of the lease at a graceful stop.
@@ -35,11 +32,8 @@ pub(in crate::metadata) struct Supervisor {
     pub session: Arc<Session>,
     pub registrar: Registrar,
     pub closing: CancellationToken,
-    held: Option<AcceptedRegistration>,
-    stream: Option<(LeaseKeeper, LeaseKeepAliveStream)>,
-    /// A renewal failed: before the session counts as confirmed again, a read must show that the broker's own key
-    /// exists.
-    doubtful: bool,
+    /// The renewals of the current registration.
+    held: Option<Renewals>,
     /// Number of consecutive responses that belonged to another cluster or an older state.
     suspicions: u32,
     /// The last logged error, to log it only once.
@@ -48,27 +42,9 @@ pub(in crate::metadata) struct Supervisor {
     campaign: Option<JoinHandle<()>>,
 }
 
-/// The outcome of one renewal.
-#[derive(Debug)]
-enum Renewal {
-    Granted(Duration),
-    LeaseGone,
-    NoResponse(String),
-}
-
 impl Supervisor {
     pub fn new(session: Arc<Session>, registrar: Registrar, closing: CancellationToken) -> Self {
-        Self {
-            session,
-            registrar,
-            closing,
-            held: None,
-            stream: None,
-            doubtful: false,
-            suspicions: 0,
-            last_error: None,
-            campaign: None,
-        }
+        Self { session, registrar, closing, held: None, suspicions: 0, last_error: None, campaign: None }
     }
 
     /// Runs until shutdown. `started` gets the epoch of the first registration, or the error.
@@ -90,7 +66,15 @@ impl Supervisor {
 
     async fn renew_forever(&mut self) {
         loop {
-            let pause = self.step().await;
+            self.revoke_if_lost();
+            if self.held.is_some() {
+                self.keep().await;
+                continue;
+            }
+
+            // With a registration, a broker that refuses the state of etcd would keep others from taking over.
+            let stays_out = self.session.is_last_registration() || self.session.is_refused();
+            let pause = if stays_out { REFUSED_RETRY } else { self.register_again().await };
             let _ = tokio::time::timeout(pause, self.session.wake.notified()).await;
         }
     }
@@ -129,140 +113,58 @@ impl Supervisor {
     fn hold(&mut self, held: AcceptedRegistration) {
         self.session.registered(held.broker, held.epoch, held.lease, held.deadline);
         self.registrar.node_id = Some(held.broker);
-        self.held = Some(held);
-        self.stream = None;
-        self.doubtful = false;
+        self.held = Some(Renewals::of(&held, &self.registrar));
         self.suspicions = 0;
         self.last_error = None;
     }
 
-    /// One round: renews the lease or registers again. Returns the time until the next round.
-    async fn step(&mut self) -> Duration {
+    /// The lease of a registration that has ended may still hold a candidacy.
+    fn revoke_if_lost(&mut self) {
         if self.session.is_lost()
             && let Some(over) = self.held.take()
         {
-            // The lease of the ended registration may still hold a candidacy.
             let connector = self.registrar.connector.clone();
-            task::spawn(async move { drop(connector.revoke(over.lease).await) });
-        }
-        match self.held.as_ref().map(|held| (held.lease, held.granted, held.epoch)) {
-            Some((lease, granted, epoch)) => self.keep(lease, granted, epoch).await,
-            // With a registration, a broker that refuses the state of etcd would keep others from taking over.
-            None if self.session.is_last_registration() || self.session.is_refused() => REFUSED_RETRY,
-            None => self.register_again().await,
+            let lease = over.lease.id;
+            task::spawn(async move { drop(connector.revoke(lease).await) });
         }
     }
 
-    async fn keep(&mut self, lease: i64, granted: Duration, epoch: BrokerEpoch) -> Duration {
-        let sent = self.registrar.options.clock.elapsed();
-        let renewal = self.renew(lease, granted).await;
-        debug!(?renewal, lease, "renewal");
+    /// Renews the lease until there is a result for the session, or another task wakes the supervisor.
+    async fn keep(&mut self) {
+        let Some(renewals) = &mut self.held else { return };
+        let lease = Arc::clone(&renewals.lease);
+        let renewal = tokio::select! {
+            biased;
+            renewal = renewals.next() => renewal,
+            () = self.session.wake.notified() => return renewals.renew_now(),
+        };
+
+        debug!(?renewal, lease = lease.id, "renewal");
         match renewal {
-            Renewal::Granted(ttl) => {
-                if self.doubtful && !self.is_still_registered(epoch).await {
-                    return if self.held.is_some() { RETRY } else { Duration::ZERO };
-                }
-                self.doubtful = false;
-                self.session.set_deadline(deadline_of(sent, ttl));
-                self.session.note_reachable();
-                self.campaign(lease, epoch);
-                self.until_third(sent, ttl)
+            Renewal::Granted { deadline } => {
+                self.session.set_deadline(deadline);
+                self.session.note_reachable(Traffic::Lease);
+                self.campaign(lease.id, lease.epoch);
             }
-            Renewal::LeaseGone => {
-                self.lose(epoch);
-                Duration::ZERO
+            Renewal::Gone => {
+                self.held = None;
+                self.session.lose(lease.epoch);
             }
-            Renewal::NoResponse(why) => {
-                if self.stream.take().is_some() {
-                    // The next renewal goes to another endpoint, if there are several.
-                    self.registrar.connector.reset();
-                }
-                self.doubtful = true;
-                self.session.note_unreachable(&why);
-                RETRY
-            }
-        }
-    }
-
-    /// The registration is gone from etcd.
-    fn lose(&mut self, epoch: BrokerEpoch) {
-        self.held = None;
-        self.stream = None;
-        self.session.lose(epoch);
-    }
-
-    /// The time until a third of the lease has passed since the renewal was sent.
-    fn until_third(&self, sent: Duration, granted: Duration) -> Duration {
-        (sent + granted / 3).saturating_sub(self.registrar.options.clock.elapsed())
-    }
-
-    /// Sends one renewal and waits for its response, on the open stream or a new one.
-    async fn renew(&mut self, lease: i64, granted: Duration) -> Renewal {
-        // An outage is detected within a third of the lease plus this time.
-        let deadline = (granted / 3).min(self.registrar.connector.request_timeout() * 3 / 4);
-        if let Some((keeper, stream)) = &mut self.stream {
-            let exchange = async {
-                keeper.keep_alive().await?;
-                stream.message().await
-            };
-            match tokio::time::timeout(deadline, exchange).await {
-                Ok(Ok(Some(response))) if response.ttl() > 0 => {
-                    return Renewal::Granted(Duration::from_secs(response.ttl().unsigned_abs()));
-                }
-                Ok(Ok(Some(_))) => return Renewal::LeaseGone,
-                Err(_) => {
-                    return Renewal::NoResponse(format!("timed out after {:.1} s", deadline.as_secs_f64()));
-                }
-                // The server ended the stream, for example because its leader or the password has changed.
-                Ok(Ok(None) | Err(_)) => {
-                    self.session.note_unreachable("the lease keep-alive stream ended");
-                    self.stream = None;
-                    self.doubtful = true;
-                    self.registrar.connector.reset();
-                }
-            }
-        }
-        match self.registrar.connector.keep_alive(lease, deadline).await {
-            Ok(opened) => {
-                self.stream = Some(opened);
-                Renewal::Granted(granted)
-            }
-            Err(CallError::LeaseGone) => Renewal::LeaseGone,
-            Err(error) => Renewal::NoResponse(error.to_string()),
-        }
-    }
-
-    /// After an outage: checks that this broker's registration still exists. If not, the broker registers again.
-    async fn is_still_registered(&mut self, epoch: BrokerEpoch) -> bool {
-        let Some(id) = self.registrar.node_id else { return false };
-        let key = self.registrar.keys.bytes(&Key::BrokerLive(id));
-        match self.registrar.connector.read(key).await {
-            Ok((Some(live), _)) if live.create_revision == epoch.get() => true,
-            Ok((_, revision)) => {
-                info!(broker_epoch = %epoch, revision, "registration expired during the etcd outage");
-                self.lose(epoch);
-                false
-            }
-            Err(error) => {
-                self.session.note_unreachable(&error.to_string());
-                false
-            }
+            Renewal::NoResponse(why) => self.session.note_unreachable(Traffic::Lease, &why),
         }
     }
 
     /// Registers again after the old registration ended. The readers of the session state handle roles and logs.
     async fn register_again(&mut self) -> Duration {
-        self.stream = None;
         match self.register().await {
             Ok(held) => {
                 let (lease, epoch) = (held.lease, held.epoch);
                 self.hold(held);
                 self.campaign(lease, epoch);
-                // The registration may have taken long, so the first renewal follows immediately.
                 Duration::ZERO
             }
             Err(MetadataError::Unreachable { why, .. }) => {
-                self.session.note_unreachable(&why);
+                self.session.note_unreachable(Traffic::Lease, &why);
                 RETRY
             }
             Err(error @ (MetadataError::RolledBack { .. } | MetadataError::ClusterIdMismatch { .. })) => {
@@ -313,10 +215,11 @@ impl Supervisor {
         let Some(held) = self.held.take().filter(|_| self.session.graceful.load(Ordering::Acquire)) else {
             return;
         };
-        let revoked = tokio::time::timeout(REVOKE_TIMEOUT, self.registrar.connector.revoke(held.lease)).await;
+        let revoked =
+            tokio::time::timeout(REVOKE_TIMEOUT, self.registrar.connector.revoke(held.lease.id)).await;
         self.session.set_deadline(Duration::ZERO);
         match revoked {
-            Ok(Ok(())) => info!(broker_epoch = %held.epoch, "session closed"),
+            Ok(Ok(())) => info!(broker_epoch = %held.lease.epoch, "session closed"),
             Ok(Err(error)) => warn!(%error, "cannot revoke the lease: it will expire"),
             Err(_) => warn!("revoking the lease timed out: it will expire"),
         }

@@ -1,12 +1,57 @@
 //! Detects a watch that no longer delivers, for example because its server has stopped applying changes: such a server still keeps
-//! connections open and reports its last revision.
+//! connections open and reports its last revision. A quiet watch looks the same, so etcd is then asked for its revision.
 
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
+
+use super::RETRY;
+use crate::metadata::context::EtcdContext;
+use crate::metadata::etcd::client::Connection;
+use crate::metadata::keys::Key;
 
 /// How long a watch may deliver nothing new although etcd has newer revisions.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
+/// How often that time doubles while one watch after the other fails.
+const DOUBLINGS_MAX: u32 = 3;
+/// How long a watch is quiet before etcd is asked for its revision. The read takes the place of the connection's ping.
+pub(super) const QUIET_MAX: Duration = Duration::from_secs(5);
+
+/// The limit for [`Delivery::is_stuck`]. It grows with the failures, because the missing events may be too many for a slow link.
+pub(super) fn silence_limit(response_time: Duration, failures: u32) -> Duration {
+    SILENCE_MAX * 2_u32.pow(failures.min(DOUBLINGS_MAX)) + response_time
+}
+
+/// Asks for etcd's revision on the connection of a watch; `None` if etcd refuses to tell.
+///
+/// Errors: why the connection is dead. A timeout does not show that, because etcd may be slow; the response to a later request on another
+/// connection does.
+pub(super) async fn ask_revision(
+    context: &EtcdContext,
+    connection: &Connection,
+) -> Result<Option<i64>, String> {
+    let connector = &context.connector;
+    let key = context.keys.bytes(&Key::Cluster);
+    let overtaken = async {
+        connector.response_time().until_timeout(Instant::now()).await;
+        connector.failed(connection.generation);
+        while connector.read(key.clone()).await.is_err() {
+            sleep(RETRY).await;
+        }
+    };
+
+    let response = tokio::select! {
+        biased;
+        response = connector.revision_on(connection, key.clone()) => response,
+        () = overtaken => return Err("its connection does not respond".to_owned()),
+    };
+    match response {
+        Ok(revision) => Ok(Some(revision)),
+        Err(error) if error.is_unresponsive() => Err(error.to_string()),
+        // The auth token may have expired, which does not end a watch. This read logs in again.
+        Err(_) => Ok(connector.read(key.clone()).await.ok().map(|(_, revision)| revision)),
+    }
+}
 
 /// What one watch has delivered.
 pub(super) struct Delivery {
@@ -34,13 +79,13 @@ impl Delivery {
         self.revision < confirmed
     }
 
-    /// Whether the watch is behind `confirmed` and has delivered nothing new for too long.
-    pub fn is_stuck(&mut self, confirmed: i64, now: Instant) -> bool {
+    /// Whether the watch is behind `confirmed` and has delivered nothing new for `limit`.
+    pub fn is_stuck(&mut self, confirmed: i64, now: Instant, limit: Duration) -> bool {
         if !self.is_behind(confirmed) {
             self.missing_since = None;
             return false;
         }
-        now.duration_since(*self.missing_since.get_or_insert(now)) >= SILENCE_MAX
+        now.duration_since(*self.missing_since.get_or_insert(now)) >= limit
     }
 }
 
@@ -53,17 +98,20 @@ mod tests {
         let start = Instant::now();
         let after = |seconds| start + Duration::from_secs(seconds);
         let mut delivery = Delivery::after(5);
-        assert!(!delivery.is_stuck(5, start) && !delivery.is_stuck(5, after(100)), "nothing is missing");
-        assert!(!delivery.is_stuck(9, after(101)));
-        assert!(!delivery.is_stuck(9, after(103)));
+        assert!(
+            !delivery.is_stuck(5, start, SILENCE_MAX) && !delivery.is_stuck(5, after(100), SILENCE_MAX),
+            "nothing is missing"
+        );
+        assert!(!delivery.is_stuck(9, after(101), SILENCE_MAX));
+        assert!(!delivery.is_stuck(9, after(103), SILENCE_MAX));
         // A server that no longer applies changes reports its old revision.
         delivery.received(5);
-        assert!(delivery.is_stuck(9, after(104)));
+        assert!(delivery.is_stuck(9, after(104), SILENCE_MAX));
         // A slow one delivers something.
         delivery.received(7);
-        assert!(!delivery.is_stuck(9, after(105)));
-        assert!(!delivery.is_stuck(9, after(107)));
+        assert!(!delivery.is_stuck(9, after(105), SILENCE_MAX));
+        assert!(!delivery.is_stuck(9, after(107), SILENCE_MAX));
         delivery.received(9);
-        assert!(!delivery.is_stuck(9, after(200)));
+        assert!(!delivery.is_stuck(9, after(200), SILENCE_MAX));
     }
 }

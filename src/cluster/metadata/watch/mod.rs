@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use etcd_client::WatchRequestSender;
+use etcd_client::{WatchRequestSender, WatchStream};
 use futures_util::future::{Fuse, FusedFuture as _, FutureExt as _};
 use ketcd_base::{debug, info, warn};
 use parking_lot::Mutex;
@@ -26,18 +26,20 @@ use tokio::sync::oneshot;
 use tokio::time::{MissedTickBehavior, interval_at, sleep};
 use tokio_util::sync::CancellationToken;
 
-use self::delivery::Delivery;
+use self::delivery::{Delivery, QUIET_MAX};
 use self::load::Pages;
 use self::responses::{Batch, End, Responses};
 use self::revisions::KeyRevisions;
 use super::context::EtcdContext;
 use super::etcd::call_error::CallError;
+use super::etcd::client::Served;
 use super::image::ClusterImage;
 use super::image::apply::{Anomaly, Applied, KeyEvent, Loading, apply};
 use super::keys::Key;
 use super::options::MetadataOptions;
 use super::restore::detection::{self, RestoreSigns};
 use super::restore::history;
+use super::session::outage::Traffic;
 use super::state_file::StateFile;
 use crate::types::mutation::{Mutation, mutated};
 use crate::types::task;
@@ -63,6 +65,8 @@ pub(super) struct ImageWatcher {
     options: MetadataOptions,
     /// Number of consecutive responses with an older state.
     suspicions: u32,
+    /// Number of failed watches and full reads since a watch last caught up with etcd.
+    failures: u32,
     /// Errors that were already logged.
     logged: BTreeSet<String>,
     /// When all keys were last read.
@@ -85,6 +89,7 @@ impl ImageWatcher {
             closing,
             options,
             suspicions: 0,
+            failures: 0,
             logged: BTreeSet::new(),
             last_read: tokio::time::Instant::now(),
             raft_lead: None,
@@ -119,8 +124,14 @@ impl ImageWatcher {
                 }
                 Err(why) => {
                     debug!(why, "the cluster's keys cannot be read");
-                    self.context.cell.set_last_error(why);
                     let is_refused = self.context.session.is_refused();
+                    // An etcd with the wrong state is not unreachable.
+                    if is_refused || self.suspicions > 0 {
+                        self.clear_failures();
+                    } else {
+                        self.note_failure(&format!("the cluster's keys cannot be read: {why}"));
+                    }
+                    self.context.cell.set_last_error(why);
                     // Without its sender, the start fails.
                     ready = ready.filter(|_| !is_refused);
                     sleep(if is_refused { REFUSED_RETRY } else { RETRY }).await;
@@ -208,7 +219,8 @@ impl ImageWatcher {
                 }
                 End::Stream(why) => {
                     debug!(why, "watch ended");
-                    // Connects to the next endpoint, if there are several, and authenticates again. Other calls may have done that already.
+                    self.note_failure(&format!("the watch fails: {why}"));
+                    // Connects to the next endpoint, if there are several. Other calls may have done that already.
                     self.context.connector.failed(generation);
                     // Wakes the supervisor, so that it detects an outage before its next renewal.
                     self.context.session.wake.notify_one();
@@ -218,17 +230,28 @@ impl ImageWatcher {
         }
     }
 
+    /// One failure is no outage: the next endpoint may work.
+    fn note_failure(&mut self, why: &str) {
+        self.failures = self.failures.saturating_add(1);
+        if self.failures > 1 {
+            self.context.session.note_unreachable(Traffic::Watch, why);
+        }
+    }
+
+    fn clear_failures(&mut self) {
+        if std::mem::take(&mut self.failures) > 0 {
+            self.context.session.note_reachable(Traffic::Watch);
+        }
+    }
+
     /// Watches from the revision of the image until the stream ends.
     async fn follow(&mut self) -> End {
         let start = self.context.cell.image().events_revision + 1;
         match self.context.connector.watch(&self.context.keys, start).await {
             // The stream may have ended because etcd was restored, and the changes that it lacks now are no events.
-            Ok(stream) => match self.has_been_restored().await {
-                Ok(true) => End::Reload("etcd was restored from a backup"),
-                Ok(false) => {
-                    let (requests, responses) = stream.split();
-                    self.consume(requests, Responses::new(responses, start), Delivery::after(start - 1)).await
-                }
+            Ok(watch) => match self.revision_unless_restored().await {
+                Ok(None) => End::Reload("etcd was restored from a backup"),
+                Ok(Some(reached)) => self.consume(watch, start, reached).await,
                 Err(error) => End::Stream(error.to_string()),
             },
             Err(error) if error.is_compacted() => End::Reload("the revision to watch from is compacted"),
@@ -236,30 +259,36 @@ impl ImageWatcher {
         }
     }
 
-    async fn consume(
-        &mut self,
-        mut requests: WatchRequestSender,
-        mut responses: Responses,
-        mut delivery: Delivery,
-    ) -> End {
+    /// Applies the events of a watch from the revision `start`. `reached` is a revision that etcd has.
+    async fn consume(&mut self, watch: Served<WatchStream>, start: i64, mut reached: i64) -> End {
+        let (mut requests, responses) = watch.response.split();
+        let mut responses = Responses::new(responses, start);
+        let mut delivery = Delivery::after(start - 1);
         let (cell, session) = (Arc::clone(&self.context.cell), Arc::clone(&self.context.session));
         // The interval counts from the last full read, not from the start of this stream: streams may keep ending early.
         let mut resync =
             interval_at(self.last_read + self.options.resync_interval, self.options.resync_interval);
         let mut remember = interval_at(tokio::time::Instant::now() + REMEMBER_INTERVAL, REMEMBER_INTERVAL);
         let mut delivers = interval_at(tokio::time::Instant::now() + DELIVERY_INTERVAL, DELIVERY_INTERVAL);
-        for timer in [&mut resync, &mut remember, &mut delivers] {
+        let mut quiet = interval_at(tokio::time::Instant::now() + QUIET_MAX, QUIET_MAX);
+        for timer in [&mut resync, &mut remember, &mut delivers, &mut quiet] {
             timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
         }
         let (context, revisions) = (self.context.clone(), Arc::clone(&self.revisions));
         let mut comparison = pin!(Fuse::terminated());
+        let mut question = pin!(Fuse::terminated());
         loop {
+            if !delivery.is_behind(reached) {
+                self.clear_failures();
+            }
+
             tokio::select! {
                 biased;
                 batch = responses.next() => match batch {
                     Ok(Batch { events, progress }) => {
                         let last = events.last().map_or(0, |last| last.mod_revision);
                         delivery.received(last.max(progress));
+                        quiet.reset();
                         if !self.advance(&events, progress) {
                             return End::Reload("the metadata was restored from a backup");
                         }
@@ -288,10 +317,21 @@ impl ImageWatcher {
                     }
                     Err(why) => debug!(%why, "the periodic comparison was skipped"),
                 },
+                _ = quiet.tick(), if question.is_terminated() => {
+                    question.set(delivery::ask_revision(&context, &watch.connection).fuse());
+                }
+                response = &mut question, if !question.is_terminated() => match response {
+                    Ok(revision) => reached = revision.unwrap_or(reached),
+                    Err(why) => return End::Stream(why),
+                },
                 _ = remember.tick() => self.state_file.update_soon(|_| ()).await,
                 _ = delivers.tick() => {
-                    if let Err(why) = self.check_delivery(&mut delivery, &mut requests).await {
+                    if let Err(why) = self.check_delivery(&mut delivery, &mut requests, reached).await {
                         return End::Stream(why);
+                    }
+                    // The events that blocked the last connection may block this one too.
+                    if self.failures > 0 {
+                        quiet.reset_immediately();
                     }
                 }
             }
@@ -303,9 +343,11 @@ impl ImageWatcher {
         &self,
         delivery: &mut Delivery,
         requests: &mut WatchRequestSender,
+        reached: i64,
     ) -> Result<(), String> {
-        let confirmed = self.context.cell.confirmed.load(Ordering::Acquire);
-        if delivery.is_stuck(confirmed, tokio::time::Instant::now()) {
+        let confirmed = self.context.cell.confirmed.load(Ordering::Acquire).max(reached);
+        let limit = delivery::silence_limit(self.context.connector.response_time().recent(), self.failures);
+        if delivery.is_stuck(confirmed, tokio::time::Instant::now(), limit) {
             warn!(revision = confirmed, "the watch does not deliver the changes of etcd: it is opened again");
             return Err("it delivers nothing new".into());
         }

@@ -72,15 +72,17 @@ impl ImageWatcher {
         lead.zip(self.raft_lead.max(stored)).is_some_and(|(now, then)| now.is_after_restore(then))
     }
 
-    /// Asks etcd for signs of a restore that the image lacks.
-    pub(super) async fn has_been_restored(&self) -> Result<bool, CallError> {
-        let (stored, _) = self.context.connector.read(self.context.keys.bytes(&Key::Cluster)).await?;
+    /// Asks etcd for signs of a restore that the image lacks. Returns its revision if there is none.
+    pub(super) async fn revision_unless_restored(&self) -> Result<Option<i64>, CallError> {
+        let read = self.context.connector.read(self.context.keys.bytes(&Key::Cluster));
+        let ((stored, revision), lead) = tokio::try_join!(read, self.context.connector.raft_lead())?;
+
         let cluster =
             stored.and_then(|stored| stored.decode::<ClusterValue>().ok()).map(|record| record.value);
         let restore = self.context.cell.image().position().restore();
-        let lead = self.context.connector.raft_lead().await?;
-        Ok(cluster.as_ref().is_some_and(|cluster| cluster.position(0).restore() != restore)
-            || self.is_restored(lead, cluster.and_then(|cluster| cluster.raft_lead)))
+        let is_restored = cluster.as_ref().is_some_and(|cluster| cluster.position(0).restore() != restore)
+            || self.is_restored(lead, cluster.and_then(|cluster| cluster.raft_lead));
+        Ok((!is_restored).then_some(revision))
     }
 
     /// Undoes the harm of the changes that `known` has and the restored metadata lacks, unless the operator has seen it. Returns whether it

@@ -65,7 +65,8 @@ impl Fixture {
             key_locks: Arc::default(),
             clock: options.clock.clone(),
         };
-        let registrar = Registrar::new(Arc::clone(&context.session), options.clone()).unwrap();
+        let registrar =
+            Registrar::new(Arc::clone(&context.session), &context.connector, options.clone()).unwrap();
         let feed =
             ImageWatcher::new(context, options, registrar.state_file.clone(), CancellationToken::new());
         Self { feed, registrar, _etcd: etcd, _state_dir: state_dir }

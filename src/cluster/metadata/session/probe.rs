@@ -1,0 +1,67 @@
+//! After a failed call, finds out whether requests reach etcd, and reports an outage until they do.
+//!
+//! Renewals cannot show that: they are small, and their stream needs no new connection and no new login.
+
+use std::time::Duration;
+
+use etcd_client::{Client, Txn, TxnOp};
+
+use super::Session;
+use super::outage::Traffic;
+use crate::metadata::etcd::call_error::CallError;
+use crate::metadata::etcd::client::Connector;
+use crate::metadata::keys::{Key, Keys};
+
+/// The size of the request, which is more than a jumbo frame holds.
+const REQUEST_BYTES: usize = 10_000;
+/// So many copies of the cluster's record make the response at least as large.
+const RESPONSE_RECORDS: usize = 64;
+/// Time between two probes.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// Probes after each failure of `connector`, until the runtime ends.
+pub(in crate::metadata) async fn run(connector: &Connector, keys: &Keys, session: &Session) {
+    loop {
+        connector.until_failure().await;
+        // A lost packet blocks its whole connection, on which small changes could still succeed.
+        let separate = connector.with_own_connection();
+
+        // One failure may be that of a single member, or the first slow response.
+        if probe(&separate, keys).await.is_err() {
+            while let Err(why) = probe(&separate, keys).await {
+                session.note_unreachable(Traffic::Requests, &why);
+                tokio::time::sleep(PAUSE).await;
+            }
+            session.note_reachable(Traffic::Requests);
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// Sends a small request and then a large one. Both only read.
+async fn probe(connector: &Connector, keys: &Keys) -> Result<(), String> {
+    let key = keys.bytes(&Key::Cluster);
+    connector.read(key.clone()).await.map_err(|error| error.to_string())?;
+
+    let txn = large_read(key);
+    let call = |mut client: Client| {
+        let txn = txn.clone();
+        async move { client.txn(txn).await }
+    };
+    match connector.call(call).await {
+        Err(CallError::Transient { why, .. }) => Err(format!(
+            "small requests succeed and large ones fail, so check the MTU and proxies on the way: {why}"
+        )),
+        // A refusal is a response too.
+        _ => Ok(()),
+    }
+}
+
+fn large_read(key: Vec<u8>) -> Txn {
+    let mut absent = key.clone();
+    absent.resize(REQUEST_BYTES, b'-');
+
+    let mut reads = vec![TxnOp::get(key, None); RESPONSE_RECORDS];
+    reads.push(TxnOp::get(absent, None));
+    Txn::new().and_then(reads)
+}
