@@ -24,6 +24,7 @@ pub mod image;
 pub mod inspect;
 pub mod keys;
 mod options;
+mod outage;
 pub mod restore;
 mod session;
 mod state_file;

@@ -69,7 +69,8 @@ pub(super) async fn client(mut channel: Channel, token: Option<HeaderValue>) -> 
 pub(super) async fn responds(channel: Channel, token: Option<HeaderValue>) -> Result<(), CallError> {
     let read = client(channel, token).await?.get(UNUSED_KEY, None).await;
     match read.map_err(|error| CallError::of(error, true)) {
-        Err(error @ CallError::Transient { .. }) => Err(error),
+        // The embedded store calls a missing token invalid.
+        Err(error @ CallError::Transient { .. }) if !error.needs_login() => Err(error),
         _ => Ok(()),
     }
 }

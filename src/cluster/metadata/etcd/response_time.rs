@@ -47,9 +47,9 @@ impl ResponseTime {
         self.configured.saturating_mul(TIMEOUT_FACTOR_MAX)
     }
 
-    /// The present limit of a call. It has room for two round trips, because a call may have to connect first.
+    /// The present limit of a call. It has room for the round trips of a new connection with TLS.
     pub fn timeout(&self) -> Duration {
-        (self.recent() * 5 / 2).clamp(self.shortest_timeout(), self.longest_timeout())
+        (self.recent() * 4).clamp(self.shortest_timeout(), self.longest_timeout())
     }
 
     /// Waits for a call until its limit; `None` if it has not ended then. Its response is still measured if it comes later.
@@ -93,10 +93,10 @@ mod tests {
     #[test]
     fn timeout_follows_slow_responses_within_its_bounds_and_comes_back() {
         let time = ResponseTime::new(Duration::from_secs(2));
-        let timeouts = [5, 800, 1_700, 3_000, 6_000, 5, 5, 5].map(|taken_ms| {
+        let timeouts = [5, 500, 1_700, 3_000, 5, 5, 5].map(|taken_ms| {
             time.note(Duration::from_millis(taken_ms));
             time.timeout().as_millis()
         });
-        assert_eq!(timeouts, [2_000, 2_000, 4_250, 7_500, 10_000, 7_500, 3_750, 2_000]);
+        assert_eq!(timeouts, [2_000, 2_000, 6_800, 10_000, 6_000, 3_000, 2_000]);
     }
 }

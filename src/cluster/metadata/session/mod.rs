@@ -3,7 +3,6 @@
 //! The supervisor ([`supervisor`]) runs on its own thread and writes [`Session`]; every thread reads it. A lease shows liveness
 //! only (rule E5). This module decides when this broker must regard *itself* as fenced.
 
-pub(super) mod outage;
 pub(super) mod probe;
 pub(super) mod register;
 mod renewals;
@@ -18,10 +17,10 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use uuid::Uuid;
 
-use self::outage::{Outages, Traffic};
 use super::error::MetadataError;
 use super::image::ClusterImage;
 use super::keys::BrokerImage;
+use super::outage::{Outages, Traffic};
 use crate::types::{BrokerEpoch, BrokerId, Clock, ControllerEpoch};
 
 /// A snapshot of the session, for health reports, metrics and partition roles.

@@ -7,10 +7,10 @@ use std::time::Duration;
 use etcd_client::{Client, Txn, TxnOp};
 
 use super::Session;
-use super::outage::Traffic;
 use crate::metadata::etcd::call_error::CallError;
 use crate::metadata::etcd::client::Connector;
 use crate::metadata::keys::{Key, Keys};
+use crate::metadata::outage::Traffic;
 
 /// The size of the request, which is more than a jumbo frame holds.
 const REQUEST_BYTES: usize = 10_000;

@@ -45,6 +45,8 @@ pub(super) struct Renewals {
     due: Instant,
     /// When the newest granted one was sent.
     granted_at: Instant,
+    /// How long that one took; zero after a failure.
+    last_taken: Duration,
     /// A renewal has failed, so the watch may have missed the end of the registration: the next ones also read its key.
     is_doubtful: bool,
 }
@@ -89,6 +91,7 @@ impl Renewals {
             awaited: VecDeque::new(),
             due: now,
             granted_at: now,
+            last_taken: registrar.connector.response_time().recent(),
             is_doubtful: false,
         }
     }
@@ -103,7 +106,7 @@ impl Renewals {
     /// Sends the renewals that are due until one of them shows something new. Cancel safe.
     pub async fn next(&mut self) -> Renewal {
         loop {
-            let limit = self.lease.late_after();
+            let limit = self.late_after();
             let late_at = self.awaited.front().map(|oldest| oldest.at + limit);
             tokio::select! {
                 biased;
@@ -113,15 +116,20 @@ impl Renewals {
                     }
                 }
                 () = sleep_until(late_at.unwrap_or(self.due)), if late_at.is_some() => {
-                    // The response to another call may have raised the limit meanwhile.
-                    if self.lease.late_after() <= limit {
-                        self.leave_endpoint();
-                        return Renewal::NoResponse(format!("timed out after {:.1} s", limit.as_secs_f64()));
-                    }
+                    self.leave_endpoint();
+                    return Renewal::NoResponse(format!("timed out after {:.1} s", limit.as_secs_f64()));
                 }
                 () = sleep_until(self.due) => self.send(),
             }
         }
+    }
+
+    /// An outage is detected within a third of the lease plus this time.
+    fn late_after(&self) -> Duration {
+        let configured = self.lease.connector.response_time().shortest_timeout();
+        let usual = (self.lease.ttl / 3).min(configured * 3 / 4);
+        // After half of the lease, there is just enough left to renew it at another member.
+        (self.last_taken * 3 / 2).clamp(usual, self.lease.ttl / 2)
     }
 
     fn send(&mut self) {
@@ -154,6 +162,7 @@ impl Renewals {
         }
         self.stream = None;
         self.is_doubtful = true;
+        self.last_taken = Duration::ZERO;
         self.due = Instant::now();
     }
 
@@ -191,6 +200,7 @@ impl Renewals {
 
         self.is_doubtful = false;
         self.granted_at = sent.at;
+        self.last_taken = sent.at.elapsed();
         self.stream = Some(granted.stream);
         Some(Renewal::Granted { deadline: deadline_of(sent.on_clock, granted.ttl) })
     }
@@ -207,14 +217,6 @@ pub(super) struct Lease {
 }
 
 impl Lease {
-    /// An outage is detected within a third of the lease plus this time.
-    fn late_after(&self) -> Duration {
-        let time = self.connector.response_time();
-        let usual = (self.ttl / 3).min(time.shortest_timeout() * 3 / 4);
-        // After half of the lease, there is just enough left to renew it at another member.
-        (time.recent() * 3 / 2).clamp(usual, self.ttl / 2)
-    }
-
     /// Renews on the open stream, or on a new one.
     async fn renew(&self, stream: Option<KeepAlive>) -> Result<Granted, CallError> {
         let Some(mut stream) = stream else {

@@ -14,10 +14,10 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
-use super::outage::Traffic;
 use super::register::{AcceptedRegistration, Registrar};
 use super::renewals::{RETRY, Renewal, Renewals};
 use crate::metadata::error::MetadataError;
+use crate::metadata::outage::Traffic;
 use crate::metadata::restore::detection::STALE_READS_MAX;
 use crate::metadata::txn::{Outcome, builders};
 use crate::types::{BrokerEpoch, task};

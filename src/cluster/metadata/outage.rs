@@ -5,7 +5,7 @@ use std::time::Duration;
 
 /// What a broker needs of etcd. Each can fail while the others work. The failure of an earlier one explains those of the later ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::metadata) enum Traffic {
+pub(super) enum Traffic {
     /// The registration and the renewals.
     Lease,
     /// Reads and transactions.
