@@ -141,7 +141,7 @@ chaos: build-needs etcd ## Test random faults in that cluster; KETCD_CHAOS_{KILL
 links: build-needs etcd ## Test every fault on every link, and print the clients' gaps (needs root); CELLS=text chooses, BROKER=kafka compares
 	@for peer in python java $(filter kafka,$(BROKER)); do $(SETUP)/$$peer.sh || exit 1; done
 	@$(foreach name,CELLS JOBS BROKER SETTINGS FOR,KETCD_LINKS_$(name)='$($(name))') \
-	$(CARGO) test --locked --release -p ketcd --test manual -- --nocapture links::
+	$(CARGO) test --locked --test manual -- --nocapture links::
 
 bank: ## Test 1,000,000 records in transactions with fewer random faults than `make chaos`, and no tiering; the same variables set the amounts
 	@KETCD_CHAOS_KILLS=$${KETCD_CHAOS_KILLS:-15} KETCD_CHAOS_PARTITIONS=$${KETCD_CHAOS_PARTITIONS:-10} \

@@ -6,7 +6,7 @@ use harness::links::{self, Cell, Fault, Options, Outcome};
 use harness::scenario;
 use parking_lot::Mutex;
 
-const CELLS_PER_CORE: usize = 3;
+const CELLS_PER_CORE: usize = 2;
 
 #[test]
 fn clients_go_on_and_lose_nothing_with_any_fault_on_any_link() {

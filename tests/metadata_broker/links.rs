@@ -16,6 +16,7 @@ crate::on_real_servers!(
     broker_starts_and_registers_again_while_etcd_is_slow,
     silent_member_is_left_by_the_session_and_the_watch,
     lost_large_requests_are_an_outage,
+    session_that_is_given_up_for_lost_large_requests_begins_again_when_they_work,
     lost_large_responses_are_an_outage,
     watch_that_stays_stuck_is_an_outage,
     broker_recovers_from_a_link_that_flaps,
@@ -122,6 +123,26 @@ async fn lost_large_requests_are_an_outage(server: &mut Server) {
 
     proxy.heal();
     until_reachable(&broker).await;
+}
+
+/// Rule L17.
+async fn session_that_is_given_up_for_lost_large_requests_begins_again_when_they_work(server: &mut Server) {
+    let other = Broker::start(&server.endpoint(), 1).await;
+    let proxy = Proxy::to(server.port()).await;
+    let broker = Broker::start_with(&proxy.endpoint(), 2, default_timeout).await;
+    other.sees("the registration", |image| image.brokers.contains_key(&BrokerId(2))).await;
+
+    proxy.set_requests(Fault::LargeLost);
+    broker
+        .until("the end of the session", |metadata| {
+            metadata.resign_if_large_requests_fail();
+            metadata.is_fenced() && metadata.session().why.is_some_and(|why| why.contains("check the MTU"))
+        })
+        .await;
+    other.sees("the end of the registration", |image| !image.brokers.contains_key(&BrokerId(2))).await;
+
+    proxy.heal();
+    other.sees("the next registration", |image| image.brokers.contains_key(&BrokerId(2))).await;
 }
 
 async fn lost_large_responses_are_an_outage(server: &mut Server) {

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::{BrokerId, LeaderEpoch, Millis, Offset, TopicId, TopicName, enumeration};
+use crate::types::{BrokerEpoch, BrokerId, LeaderEpoch, Millis, Offset, TopicId, TopicName, enumeration};
 
 /// An array of the broker's problems, each with `kind`, `count` and `text`.
 pub const PROBLEMS_ENTRY: &str = "ketcd.problems";
@@ -212,6 +212,8 @@ pub struct LinkProbe {
     pub from: BrokerId,
     /// The receiver should test the link too: a firewall may block only the connections that it opens.
     pub asks_for_probe: bool,
+    /// A registration that the sender has given up, and may be unable to end in etcd.
+    pub ended_session: Option<BrokerEpoch>,
     /// The response repeats the name of the entry, so this makes the packets of both directions large.
     pub padding: String,
 }
@@ -225,6 +227,8 @@ pub struct LinkReport {
     pub revision: i64,
     /// Whether the sender of the probe is registered at that revision.
     pub is_sender_registered: bool,
+    /// Whether its own session and its link to etcd are in order.
+    pub has_etcd: bool,
 }
 
 /// The two tiers of a partition, as of its leader's last round.

@@ -98,6 +98,8 @@ pub enum Mutation {
     L16IgnoresEpoch,
     /// A broker that reaches neither etcd nor another broker goes on leading.
     L16LeadsIsolated,
+    /// A broker gives up its session although etcd is down for all.
+    L17ResignsWithAll,
     /// A follower accepts a response of another leader epoch.
     F1OtherEpoch,
     /// A follower truncates to its high watermark instead of by epoch.

@@ -70,6 +70,8 @@
 //!   have lost power.
 //! - **L16** A broker without etcd gives up a role when another broker names a higher leader epoch. If its session has ended and no broker
 //!   responds, it gives up each leadership that another replica could have taken. It never takes a role on another broker's word.
+//! - **L17** A broker gives up a session that it cannot use: its deadline has passed while the others have kept etcd, or only small requests
+//!   reach etcd and it has to hand over or falls behind. It is fenced before its registration ends.
 //!
 //! - **F1** A follower of a new epoch compares its log with that epoch's leader before it appends. Responses of another epoch are dropped.
 //! - **F2** A follower truncates by epoch, never to its HW: to where its last common epoch ends in either log. If the leader never had the

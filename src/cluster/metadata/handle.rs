@@ -99,6 +99,25 @@ impl Metadata {
         self.0.context.session.epoch()
     }
 
+    /// The newest registration of this process, if it has ended or was given up.
+    pub fn ended_session(&self) -> Option<BrokerEpoch> {
+        let session = &self.0.context.session;
+        // Read in this order, the epoch is never that of a registration which has begun in between.
+        let epoch = session.epoch();
+        session.is_lost().then_some(epoch)
+    }
+
+    /// Gives up the registration `epoch`: no renewal ends the fence any more. The broker registers again as soon as it can.
+    pub fn resign(&self, epoch: BrokerEpoch, why: &str) {
+        self.0.context.session.resign(epoch, why);
+    }
+
+    /// Tests the link to etcd in the background, and gives up the registration if only small requests pass, as with a wrong MTU. The lease
+    /// would then be renewed for ever by a broker that can neither hand over nor follow the metadata.
+    pub fn resign_if_large_requests_fail(&self) {
+        self.0.context.session.large_requests_doubted.notify_one();
+    }
+
     /// Broker epochs of this process's registrations. The log directories store a marker for each, which proves that no data was lost.
     pub fn registrations(&self) -> watch::Receiver<BrokerEpoch> {
         self.0.context.session.registrations()

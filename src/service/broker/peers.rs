@@ -198,6 +198,23 @@ impl<R: Request<Response: Send> + Sync> BrokerRequest for AtLatestVersion<R> {
     }
 }
 
+/// As [`AtLatestVersion`], for a request that makes the other broker wait for its replicas. With slow replicas, each attempt would fail
+/// within [`RESPONSE_TIMEOUT`].
+pub(super) struct ReplicatedWrite<R> {
+    pub request: R,
+    /// How long that broker waits.
+    pub timeout: Duration,
+}
+
+impl<R: Request<Response: Send> + Sync> BrokerRequest for ReplicatedWrite<R> {
+    type Response = R::Response;
+
+    async fn send(&self, peer: &mut BrokerConn) -> Result<Self::Response, ClientError> {
+        let version = peer.version_of::<R>()?;
+        peer.call_within(&self.request, version, self.timeout + RESPONSE_TIMEOUT).await
+    }
+}
+
 /// Returns the address at which other brokers reach `broker`.
 pub(super) fn address_of(broker: &BrokerImage, listener: Option<&str>) -> Option<String> {
     let endpoint = broker.inter_broker_endpoint(listener)?;

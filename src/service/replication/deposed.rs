@@ -1,14 +1,71 @@
-//! What a broker that has lost etcd tells its clients, and which roles it gives up (rules L12, L16). Pure.
+//! What a broker that has lost etcd tells its clients, and which roles it gives up (rules L12, L16, L17). Pure.
 //!
 //! Its image no longer changes, so it would name itself as the leader for ever, and clients believe the broker that they are connected to.
 //! If etcd is down for all brokers, no leader epoch rises, and nothing is corrected.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::client::inter_broker::Leaders;
+use crate::client::reports::LinkReport;
 use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaEntry};
 use crate::types::mutation::{Mutation, mutated};
 use crate::types::{BrokerEpoch, BrokerId, TopicId};
+
+/// How long the watch may be behind that of all other brokers before the link is tested.
+const BEHIND_MAX: Duration = Duration::from_secs(2);
+
+/// What a broker without etcd does about its session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SessionStep {
+    Keep,
+    /// Renewals whose responses were lost may keep the lease alive in etcd, and until its end nobody takes writes with acks=1.
+    Resign,
+    ResignIfLargeRequestsFail,
+}
+
+/// One outage of etcd, as one broker sees it.
+#[derive(Debug, Default)]
+pub struct EtcdOutage {
+    /// etcd extends all leases when it returns. So after an outage for all, the brokers that are back first prove nothing.
+    affects_others: bool,
+    fenced_since: Option<Duration>,
+    behind_since: Option<Duration>,
+}
+
+/// What a broker knows in one round of an outage.
+#[derive(Debug, Clone, Copy)]
+pub struct OutageRound<'r> {
+    pub is_fenced: bool,
+    /// The revision of its image.
+    pub revision: i64,
+    /// Those of the brokers that respond.
+    pub reports: &'r [LinkReport],
+    pub session_ttl: Duration,
+}
+
+impl EtcdOutage {
+    pub fn observe(&mut self, round: OutageRound<'_>, now: Duration) -> SessionStep {
+        self.affects_others |= round.reports.iter().any(|report| !report.has_etcd);
+        let is_behind =
+            round.reports.iter().all(|report| report.has_etcd && report.revision > round.revision);
+        self.fenced_since = round.is_fenced.then(|| self.fenced_since.unwrap_or(now));
+        self.behind_since = is_behind.then(|| self.behind_since.unwrap_or(now));
+
+        let has_lasted = |since: Option<Duration>, time| since.is_some_and(|since| now >= since + time);
+        let is_alone = !self.affects_others || mutated(Mutation::L17ResignsWithAll);
+        if round.reports.is_empty() {
+            SessionStep::Keep
+        } else if is_alone && has_lasted(self.fenced_since, round.session_ttl / 10) {
+            // The margin of rule E6 has passed too, so the lease has had its whole time.
+            SessionStep::Resign
+        } else if !round.is_fenced && has_lasted(self.behind_since, BEHIND_MAX) {
+            SessionStep::ResignIfLargeRequestsFail
+        } else {
+            SessionStep::Keep
+        }
+    }
+}
 
 /// Whether the roles of a broker still come from an image without its newest registration. Others may have taken them over.
 pub fn has_roles_of_ended_session(registered: BrokerEpoch, applied: BrokerEpoch) -> bool {
@@ -32,7 +89,7 @@ pub enum Outdated {
     Behind,
     /// Another broker has seen the end of this one's registration.
     Deposed,
-    /// Its session has ended, and no other broker responds.
+    /// Its session has ended, and no other broker tells it the leaders.
     Isolated,
 }
 
@@ -138,8 +195,9 @@ fn forget_own_leaderships(image: &mut ClusterImage, me: BrokerId) {
 mod tests {
     use super::*;
     use crate::client::inter_broker::PartitionLeader;
+    use crate::client::reports::LinkState;
     use crate::replication::election::leader_now;
-    use crate::replication::tests::world::{World, id, topic};
+    use crate::replication::tests::world::{World, id, secs, topic};
     use crate::types::LeaderEpoch;
 
     fn peer_naming(leader: i32, epoch: i32) -> PeerMetadata {
@@ -155,6 +213,31 @@ mod tests {
 
     fn named_leader(corrected: &CorrectedImage) -> Option<BrokerId> {
         leader_now(&corrected.image, corrected.image.partition(topic(), 0).unwrap())
+    }
+
+    /// The step after two rounds that are three seconds apart. `has_etcd` is what another broker reports in each.
+    fn step_after(is_fenced: bool, revision: i64, has_etcd: [bool; 2]) -> SessionStep {
+        let mut outage = EtcdOutage::default();
+        let mut observe = |has_etcd, now| {
+            let report =
+                LinkReport { state: LinkState::Up, revision: 5, is_sender_registered: true, has_etcd };
+            outage.observe(OutageRound { is_fenced, revision, reports: &[report], session_ttl: secs(9) }, now)
+        };
+        assert_eq!(observe(has_etcd[0], secs(0)), SessionStep::Keep);
+        observe(has_etcd[1], secs(3))
+    }
+
+    #[test]
+    fn fenced_broker_resigns_only_if_the_others_have_kept_etcd() {
+        assert_eq!(step_after(true, 5, [true, true]), SessionStep::Resign);
+        assert_eq!(step_after(true, 5, [false, true]), SessionStep::Keep);
+    }
+
+    #[test]
+    fn broker_with_a_lease_tests_its_link_only_if_it_stays_behind_the_others() {
+        assert_eq!(step_after(false, 4, [true, true]), SessionStep::ResignIfLargeRequestsFail);
+        assert_eq!(step_after(false, 5, [true, true]), SessionStep::Keep);
+        assert_eq!(step_after(false, 4, [true, false]), SessionStep::Keep);
     }
 
     #[test]

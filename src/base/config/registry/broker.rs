@@ -206,7 +206,8 @@ keys! {
         tls_identity: Option<(PathBuf, PathBuf)> = "etcd.tls.cert (string ketcd see=etcd.tls.key)", set_later;
         /// A broker counts as failed if etcd does not hear from it for this long, and a log directory if its disk does not respond.
         session_ttl: Duration = "etcd.session.ttl = 9000 (int 2000..300000 ms high ketcd)";
-        /// Maximum wait for one response of etcd. A longer one suits a slow etcd, but delays the change to another member when one hangs.
+        /// Maximum wait for one response of etcd. While etcd responds slowly, a broker waits up to five times as long. A longer one delays
+        /// the change to another member when one hangs.
         request_timeout: Duration = "etcd.request.timeout = 2000 (int 500..300000 ms ketcd)";
         /// Maximum time that a broker waits for etcd when it starts. Then it exits. Negative: no limit, for pods on Kubernetes.
         start_timeout: Duration = "initial.broker.registration.timeout.ms = 60000 (int)",

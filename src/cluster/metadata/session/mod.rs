@@ -93,6 +93,10 @@ pub(super) struct Session {
     newest_image: Mutex<Arc<ClusterImage>>,
     /// Wakes the supervisor before its next regular check.
     pub wake: Notify,
+    /// See [`super::Metadata::resign_if_large_requests_fail`].
+    pub large_requests_doubted: Notify,
+    /// The session was given up for that reason. The next one begins when large requests work.
+    awaits_large_requests: AtomicBool,
 }
 
 impl Session {
@@ -162,6 +166,14 @@ impl Session {
             if !self.graceful.load(Ordering::Acquire) && !self.is_last_registration() {
                 warn!(broker_epoch = %epoch, "registration is gone from etcd, registering again");
             }
+            self.wake.notify_one();
+        }
+    }
+
+    /// Gives up the registration `epoch`, if it is the current one (rule L17).
+    pub fn resign(&self, epoch: BrokerEpoch, why: &str) {
+        if self.epoch() == epoch && self.lost_epoch.swap(epoch.get(), Ordering::AcqRel) != epoch.get() {
+            warn!(broker_epoch = %epoch, why, "this broker gives up its session, so that others take over");
             self.wake.notify_one();
         }
     }

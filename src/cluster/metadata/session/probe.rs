@@ -2,6 +2,7 @@
 //!
 //! Renewals cannot show that: they are small, and their stream needs no new connection and no new login.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use etcd_client::{Client, Txn, TxnOp};
@@ -38,12 +39,50 @@ pub(in crate::metadata) async fn run(connector: &Connector, keys: &Keys, session
     }
 }
 
+/// On request, gives up the session if only small requests reach etcd (rule L17). `connector` is that of the renewals: a new connection
+/// would need large packets for TLS.
+pub(super) async fn resign_on_request(connector: &Connector, keys: &Keys, session: &Session) {
+    loop {
+        session.large_requests_doubted.notified().await;
+        let epoch = session.epoch();
+
+        // The second small request shows that etcd as a whole has not failed in between.
+        if send_small(connector, keys).await.is_ok()
+            && let Err(why) = send_large(&connector.with_own_connection(), keys).await
+            && send_small(connector, keys).await.is_ok()
+        {
+            session.awaits_large_requests.store(true, Ordering::Release);
+            session.resign(epoch, &why);
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// Fails while the reason of [`resign_on_request`] lasts. A registration may be small enough, and would attract leaderships again.
+pub(super) async fn check_before_registration(
+    connector: &Connector,
+    keys: &Keys,
+    session: &Session,
+) -> Result<(), String> {
+    if session.awaits_large_requests.load(Ordering::Acquire) {
+        probe(&connector.with_own_connection(), keys).await.inspect_err(|_| connector.reset())?;
+        session.awaits_large_requests.store(false, Ordering::Release);
+    }
+    Ok(())
+}
+
 /// Sends a small request and then a large one. Both only read.
 async fn probe(connector: &Connector, keys: &Keys) -> Result<(), String> {
-    let key = keys.bytes(&Key::Cluster);
-    connector.read(key.clone()).await.map_err(|error| error.to_string())?;
+    send_small(connector, keys).await?;
+    send_large(connector, keys).await
+}
 
-    let txn = large_read(key);
+async fn send_small(connector: &Connector, keys: &Keys) -> Result<(), String> {
+    connector.read(keys.bytes(&Key::Cluster)).await.map(drop).map_err(|error| error.to_string())
+}
+
+async fn send_large(connector: &Connector, keys: &Keys) -> Result<(), String> {
+    let txn = large_read(keys.bytes(&Key::Cluster));
     let call = |mut client: Client| {
         let txn = txn.clone();
         async move { client.txn(txn).await }

@@ -13,9 +13,9 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use super::Session;
 use super::register::{AcceptedRegistration, Registrar};
 use super::renewals::{RETRY, Renewal, Renewals};
+use super::{Session, probe};
 use crate::metadata::error::MetadataError;
 use crate::metadata::outage::Traffic;
 use crate::metadata::restore::detection::STALE_READS_MAX;
@@ -56,10 +56,14 @@ impl Supervisor {
             return;
         }
         let closing = self.closing.clone();
+        let connector = self.registrar.connector.clone();
+        let keys = self.registrar.keys.clone();
+        let session = Arc::clone(&self.session);
         tokio::select! {
             biased;
             () = closing.cancelled() => {}
             () = self.renew_forever() => {}
+            () = probe::resign_on_request(&connector, &keys, &session) => {}
         }
         self.end().await;
     }
@@ -156,6 +160,12 @@ impl Supervisor {
 
     /// Registers again after the old registration ended. The readers of the session state handle roles and logs.
     async fn register_again(&mut self) -> Duration {
+        let Registrar { connector, keys, .. } = &self.registrar;
+        if let Err(why) = probe::check_before_registration(connector, keys, &self.session).await {
+            self.session.note_unreachable(Traffic::Lease, &why);
+            return RETRY;
+        }
+
         match self.register().await {
             Ok(held) => {
                 let (lease, epoch) = (held.lease, held.epoch);
@@ -179,7 +189,7 @@ impl Supervisor {
             Err(error) => {
                 if error == MetadataError::NoSpace {
                     // The lease may have ended in an outage, which is over now.
-                    self.session.note_reachable();
+                    self.session.note_reachable(Traffic::Lease);
                 }
                 if self.last_error.as_ref() != Some(&error) {
                     error!(%error, "cannot register again, this broker stays fenced");

@@ -1,9 +1,9 @@
-//! While this broker cannot reach etcd, it asks the other brokers who leads, and lets its clients go there (rule L16).
+//! While this broker cannot reach etcd, it asks the other brokers who leads, and lets its clients go there (rules L16, L17).
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use ketcd_base::{debug, info, warn};
+use ketcd_base::{info, warn};
 use tokio_util::sync::CancellationToken;
 
 use super::linked_brokers;
@@ -13,14 +13,17 @@ use crate::broker::context::links::PROBE_INTERVAL;
 use crate::broker::peers::{BrokerRequest, Peers};
 use crate::client::inter_broker::Leaders;
 use crate::client::{BrokerConn, ClientError};
+use crate::metadata::SessionState;
 use crate::metadata::image::ClusterImage;
 use crate::replication::IsrCheckQueue;
-use crate::replication::deposed::{CorrectedImage, Outdated, PeerMetadata};
+use crate::replication::deposed::{
+    CorrectedImage, EtcdOutage, OutageRound, Outdated, PeerMetadata, SessionStep,
+};
 use crate::replication::links::LinkState;
 use crate::types::BrokerId;
 
-/// How often the session is checked while it is in order. No image announces that etcd is gone.
-const SESSION_CHECK_INTERVAL: Duration = Duration::from_secs(3);
+/// How often the session is checked while it and all links are in order. No image announces that etcd is gone.
+const SESSION_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Keeps [`BrokerContext::image_for_clients`] current until `stop`.
 pub async fn run(
@@ -30,7 +33,8 @@ pub async fn run(
     stop: CancellationToken,
 ) {
     let mut images = ImageUpdates::new(&cx, stop.clone());
-    let mut corrector = Corrector { cx, peers, isr_checks, peer: None, used: None };
+    let mut corrector =
+        Corrector { cx, peers, isr_checks, outage: EtcdOutage::default(), peer: None, used: None };
     let mut pause = None;
     while let Some(image) = images.next(pause).await {
         pause = stop.run_until_cancelled(corrector.check(&image)).await.flatten();
@@ -41,6 +45,7 @@ struct Corrector {
     cx: Arc<BrokerContext>,
     peers: Arc<Peers>,
     isr_checks: Arc<IsrCheckQueue>,
+    outage: EtcdOutage,
     peer: Option<PeerMetadata>,
     used: Option<Inputs>,
 }
@@ -59,23 +64,33 @@ impl Corrector {
         let others: Vec<BrokerId> = linked_brokers(&self.cx, image).map(|broker| broker.id).collect();
         let session = self.cx.metadata.session();
         let may_be_deposed = self.cx.may_be_deposed();
+        let links = Arc::clone(&self.cx.links);
+        let is_broken = |id: &BrokerId| links.to(*id).state() == LinkState::Broken;
         if others.is_empty() || (session.reachable && !may_be_deposed) {
+            self.outage = EtcdOutage::default();
             self.peer = None;
             self.used = None;
             self.publish(None);
-            return (!others.is_empty()).then(|| session.remaining.min(SESSION_CHECK_INTERVAL));
+            let has_broken_link = others.iter().any(is_broken);
+            let pause =
+                if has_broken_link { PROBE_INTERVAL } else { session.remaining.min(SESSION_CHECK_INTERVAL) };
+            return (!others.is_empty()).then_some(pause);
         }
 
         for id in &others {
             self.cx.links.request_probe(*id);
         }
-        self.ask_newer_broker(&others, image).await;
+        if !session.reachable {
+            self.resign_if_due(&session, &others, image);
+        }
 
-        let is_unreachable = |id: &BrokerId| self.cx.links.to(*id).own_state() == LinkState::Broken;
+        let is_cut_off = others.iter().all(is_broken);
+        // The leaders need large packets, which a link may lose although its probes pass.
+        let lacks_leaders = is_cut_off || self.ask_newer_broker(&others, image).await.is_err();
         let inputs = Inputs {
             own_revision: image.revision,
             peer_revision: self.peer.as_ref().map(|peer| peer.revision),
-            is_isolated: may_be_deposed && others.iter().all(is_unreachable),
+            is_isolated: may_be_deposed && lacks_leaders,
         };
         if self.used.replace(inputs) != Some(inputs) {
             self.publish(CorrectedImage::new(image, self.cx.id(), self.peer.as_ref(), inputs.is_isolated));
@@ -83,24 +98,41 @@ impl Corrector {
         Some(PROBE_INTERVAL)
     }
 
+    fn resign_if_due(&mut self, session: &SessionState, others: &[BrokerId], image: &ClusterImage) {
+        let reports: Vec<_> = others.iter().filter_map(|id| self.cx.links.report_of(*id)).collect();
+        let round = OutageRound {
+            is_fenced: session.fenced,
+            revision: image.revision,
+            reports: &reports,
+            session_ttl: self.cx.broker_config().etcd.session_ttl,
+        };
+
+        let metadata = &self.cx.metadata;
+        match self.outage.observe(round, self.cx.clock.elapsed()) {
+            SessionStep::Keep => {}
+            SessionStep::Resign => metadata.resign(session.broker_epoch, "only this broker has lost etcd"),
+            SessionStep::ResignIfLargeRequestsFail => metadata.resign_if_large_requests_fail(),
+        }
+    }
+
     /// Reads the leaders from the broker with the newest metadata, if that is newer than what is known here.
-    async fn ask_newer_broker(&mut self, others: &[BrokerId], image: &ClusterImage) {
+    async fn ask_newer_broker(
+        &mut self,
+        others: &[BrokerId],
+        image: &ClusterImage,
+    ) -> Result<(), Option<ClientError>> {
         let known = self.peer.as_ref().map_or(0, |peer| peer.revision).max(image.revision);
         let reports = others.iter().filter_map(|id| Some((*id, self.cx.links.report_of(*id)?)));
         let newer = reports.filter(|(_, report)| report.revision > known);
-        let Some((id, report)) = newer.max_by_key(|(_, report)| report.revision) else { return };
+        let Some((id, report)) = newer.max_by_key(|(_, report)| report.revision) else { return Ok(()) };
 
-        match self.peers.ask_broker(id, &ReadLeaders).await {
-            Ok(leaders) => {
-                self.peer = Some(PeerMetadata {
-                    revision: report.revision,
-                    is_registered: report.is_sender_registered,
-                    leaders,
-                });
-            }
-            Err(Some(error)) => debug!(broker = %id, %error, "cannot read the leaders from another broker"),
-            Err(None) => {}
-        }
+        let leaders = self.peers.ask_broker(id, &ReadLeaders).await?;
+        self.peer = Some(PeerMetadata {
+            revision: report.revision,
+            is_registered: report.is_sender_registered,
+            leaders,
+        });
+        Ok(())
     }
 
     fn publish(&self, corrected: Option<CorrectedImage>) {

@@ -18,7 +18,7 @@ use super::context::BrokerContext;
 use super::context::image_updates::ImageUpdates;
 use super::peers::address_of;
 use crate::client::reports::{LinkProbe, LinkReport};
-use crate::metadata::image::{BrokerImage, ClusterImage};
+use crate::metadata::image::{BrokerImage, ClusterImage, ReplicaEntry};
 use crate::security::client::ClientSecurity;
 use crate::types::task;
 
@@ -59,7 +59,18 @@ pub fn respond(cx: &BrokerContext, probe: &LinkProbe) -> LinkReport {
     }
 
     let image = cx.image();
+    let has_etcd = cx.is_etcd_reachable() && !cx.may_be_deposed();
+    if let Some(entry) = probe.ended_session.map(|epoch| ReplicaEntry { id: probe.from, epoch })
+        && has_etcd
+        && image.is_registered(entry)
+    {
+        // After a failure, the next probe asks again.
+        let metadata = cx.metadata.clone();
+        task::spawn(async move { drop(metadata.end_session_of(entry).await) });
+    }
+
     LinkReport {
+        has_etcd,
         state: cx.links.to(probe.from).own_state(),
         revision: image.revision,
         is_sender_registered: image.brokers.contains_key(&probe.from),

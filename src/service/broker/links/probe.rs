@@ -77,6 +77,7 @@ impl Prober {
         let probe = LinkProbe {
             from: cx.id(),
             asks_for_probe: cx.links.take_suspicion(id),
+            ended_session: cx.metadata.ended_session(),
             padding: " ".repeat(if is_broken { PADDING_BYTES } else { 0 }),
         };
 

@@ -135,6 +135,10 @@ async fn send(cx: Arc<BrokerContext>, taken: Vec<SentChange>) {
     let image = cx.image();
     let moves: Vec<_> = taken.iter().map(|(.., change)| moves(&image, change)).collect();
     let changes = taken.iter().map(|(.., change)| change.clone()).collect();
+    if taken.iter().any(is_hand_over) {
+        // What has cut this broker off from its followers may stop these changes too.
+        cx.metadata.resign_if_large_requests_fail();
+    }
     let outcomes = cx.metadata.change_partitions(changes).await;
     report_hand_overs(&taken, &outcomes);
     let mut again = Vec::new();
@@ -160,11 +164,14 @@ async fn send(cx: Arc<BrokerContext>, taken: Vec<SentChange>) {
     }
 }
 
+fn is_hand_over((_, epoch, change): &SentChange) -> bool {
+    epoch.is_some_and(|epoch| epoch != change.value.value.leader_epoch)
+}
+
 fn report_hand_overs(taken: &[SentChange], outcomes: &[PartitionOutcome]) {
     let mut partitions = 0_usize;
-    for ((_, epoch, change), outcome) in taken.iter().zip(outcomes) {
-        let ends_epoch = epoch.is_some_and(|epoch| epoch != change.value.value.leader_epoch);
-        if ends_epoch && matches!(outcome, PartitionOutcome::Written(_)) {
+    for (sent, outcome) in taken.iter().zip(outcomes) {
+        if is_hand_over(sent) && matches!(outcome, PartitionOutcome::Written(_)) {
             events::elected(ElectionLabel::LeaderTransfer);
             partitions += 1;
         }

@@ -6,13 +6,12 @@
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
 
 use super::ShareGroups;
-use crate::broker::peers::AtLatestVersion;
+use crate::broker::peers::ReplicatedWrite;
 use crate::client::Request as _;
 use crate::coordinator::group::command::Name;
 use crate::coordinator::share::ShareKey;
@@ -23,8 +22,6 @@ use crate::types::{BrokerId, TopicId, task};
 const REQUESTS_MAX: usize = 4;
 /// The most partitions in a request.
 const BATCH_MAX: usize = 1_000;
-/// How long a response may take beyond the time that the coordinator waits for its replicas.
-const TRANSFER: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Channel {
@@ -91,16 +88,15 @@ impl ShareGroups {
         let ((channel, _, group), channels) = (&id, &self.channels);
         let new = || Arc::new(Semaphore::new(REQUESTS_MAX));
         let requests = Arc::clone(channels.requests.lock().entry(*channel).or_insert_with(new));
-        let limit = self.cx.broker_config().groups.share.write_timeout + TRANSFER;
+        let timeout = self.cx.broker_config().groups.share.write_timeout;
         while let Ok(_under_way) = requests.acquire().await
             && let Some(taken) = channels.take::<Q>(&id)
         {
             let (partitions, senders): (Vec<_>, Vec<_>) =
                 taken.into_iter().map(|(topic, request, sender)| ((topic, request), sender)).unzip();
-            let request = AtLatestVersion(Q::request(group.clone(), by_topic(partitions)));
-            if let Ok(Ok(response)) =
-                tokio::time::timeout(limit, self.peers.ask_leader(channel.to, &request)).await
-            {
+            let request =
+                ReplicatedWrite { request: Q::request(group.clone(), by_topic(partitions)), timeout };
+            if let Ok(response) = self.peers.ask_leader(channel.to, &request).await {
                 let responses = Q::responses(response).into_iter().flat_map(|(_, responses)| responses);
                 // The task that asked may have ended.
                 senders.into_iter().zip(responses).for_each(|(sender, response)| drop(sender.send(response)));

@@ -13,7 +13,7 @@ use super::ShareGroups;
 use super::loaded::LeaderPartition;
 use crate::broker::admin::topics::TopicSpec;
 use crate::broker::errors::ApiError;
-use crate::broker::peers::AtLatestVersion;
+use crate::broker::peers::ReplicatedWrite;
 use crate::client::StrBytes;
 use crate::client::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use crate::client::messages::{ProduceRequest, TopicName};
@@ -164,8 +164,8 @@ impl ShareGroups {
             .with_topic_id(topic.id.uuid())
             .with_partition_data(vec![partition]);
         let request = ProduceRequest::default().with_acks(-1).with_timeout_ms(TIMEOUT_MS.into());
-        let response =
-            self.peers.ask_leader(leader, &AtLatestVersion(request.with_topic_data(vec![data]))).await.ok();
+        let request = ReplicatedWrite { request: request.with_topic_data(vec![data]), timeout: TIMEOUT };
+        let response = self.peers.ask_leader(leader, &request).await.ok();
         let reply = response.and_then(|mut response| response.responses.pop()?.partition_responses.pop());
         let reply = reply
             .ok_or_else(|| ApiError::invalid(format!("its leader, broker {leader}, does not respond")))?;

@@ -28,7 +28,7 @@ use crate::metadata::txn::builders::{self, ClusterKey};
 use crate::metadata::txn::partitions::{
     PartitionChange, change_partitions, has_failed_guard, pack, partitions_unchanged,
 };
-use crate::replication::deposed::{self, CorrectedImage};
+use crate::replication::deposed::{self, CorrectedImage, EtcdOutage};
 use crate::replication::election::{self, ElectionRules};
 use crate::replication::leader::Rules;
 use crate::replication::links::LinkTable;
@@ -223,6 +223,7 @@ pub struct Process {
     pub links: Arc<LinkTable>,
     pub silent_since: BTreeMap<BrokerId, u64>,
     pub corrected: Option<CorrectedImage>,
+    pub outage: EtcdOutage,
     pub draining: bool,
     pub stop: Option<Stop>,
     flags_under_way: bool,
@@ -265,6 +266,7 @@ impl Process {
             links: Arc::default(),
             silent_since: BTreeMap::new(),
             corrected: None,
+            outage: EtcdOutage::default(),
             draining: false,
             stop: None,
             flags_under_way: false,

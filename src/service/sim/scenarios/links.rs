@@ -1,4 +1,4 @@
-//! Links between brokers break, or one broker loses etcd (rules L12, L14, L15, L16).
+//! Links between brokers break, or one broker loses etcd (rules L12, L14, L15, L16, L17).
 
 use super::super::message::ApiError;
 use super::super::node::Loss;
@@ -222,5 +222,31 @@ fn deposed_leader_refuses_acks_1_until_it_has_the_image_with_its_new_registratio
         world.run(20);
         assert_eq!(world.refusal(op), Some(ApiError::NotLeader));
         world.ends_well();
+    });
+}
+
+#[test]
+fn leader_whose_renewals_arrive_but_get_no_response_is_replaced() {
+    let mut world = cluster(3, 2);
+    world.net.no_answers.insert(BrokerId(1));
+    world.run(1_400);
+    assert_eq!(world.leader(), Some(2));
+    world.ends_well();
+}
+
+#[test]
+fn leader_keeps_its_session_if_it_is_the_last_to_reach_etcd_after_an_outage() {
+    guarded(&[Mutation::L17ResignsWithAll], || {
+        let mut world = cluster(3, 2);
+        let leader = world.record().leader;
+        world.etcd.down = true;
+        world.cut_etcd(1);
+        world.run(2_000);
+
+        let now = world.now;
+        world.etcd.up(now);
+        world.run(400);
+        world.ends_well();
+        assert_eq!(world.record().leader, leader);
     });
 }

@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use super::World;
 use crate::client::inter_broker::{Leaders, PartitionLeader};
-use crate::replication::deposed::{CorrectedImage, PeerMetadata};
+use crate::client::reports::LinkReport;
+use crate::replication::deposed::{CorrectedImage, EtcdOutage, OutageRound, PeerMetadata, SessionStep};
 use crate::replication::election::leader_now;
 use crate::replication::links::{Link, LinkState};
 use crate::sim::duration;
-use crate::sim::process::{LINK_TIMEOUT, Process};
+use crate::sim::etcd::TTL;
+use crate::sim::process::{LINK_TIMEOUT, Process, Session};
 use crate::types::BrokerId;
 
 impl World {
@@ -29,6 +31,38 @@ impl World {
 
         let corrected = self.corrected_image(host, &others);
         self.process_mut(host.get()).corrected = corrected;
+        self.resign_if_due(host, &others);
+    }
+
+    fn resign_if_due(&mut self, host: BrokerId, others: &[BrokerId]) {
+        let now = self.now;
+        let report = |other: &Process| LinkReport {
+            state: LinkState::Up,
+            revision: other.image.revision,
+            is_sender_registered: other.image.brokers.contains_key(&host),
+            has_etcd: !self.etcd.down && !other.is_fenced(now),
+        };
+        let reports: Vec<LinkReport> =
+            others.iter().filter_map(|id| self.reached(host, *id)).map(report).collect();
+
+        let process = self.process_mut(host.get());
+        let Some(lease) = process.held().map(|held| held.lease) else { return };
+        if now <= process.deadline {
+            process.outage = EtcdOutage::default();
+            return;
+        }
+
+        let round = OutageRound {
+            is_fenced: true,
+            revision: process.image.revision,
+            reports: &reports,
+            session_ttl: duration(TTL),
+        };
+        if process.outage.observe(round, duration(now)) == SessionStep::Resign {
+            process.session = Session::Away { next_at: now };
+            self.etcd.end_lease(lease);
+            self.etcd_has_written(None);
+        }
     }
 
     /// The process on the host `to`, if packets pass in both directions.
@@ -68,7 +102,7 @@ impl World {
         let reached = others.iter().filter_map(|id| self.reached(host, *id));
         let peer =
             reached.max_by_key(|other| other.image.revision).map(|other| metadata_of(other, process.id));
-        let is_isolated = others.iter().all(|id| process.links[id].own_state() == LinkState::Broken);
+        let is_isolated = others.iter().all(|id| process.links[id].state() == LinkState::Broken);
         CorrectedImage::new(&process.image, process.id, peer.as_ref(), is_isolated)
     }
 }

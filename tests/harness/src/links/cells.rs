@@ -131,6 +131,10 @@ impl Cell {
     /// The longest gap that is aimed at.
     pub(super) fn aim(self) -> Option<Duration> {
         match self.fault {
+            // A leader that reaches nobody is replaced only when its lease ends.
+            Fault::Cut | Fault::Outbound | Fault::Inbound if matches!(self.place, Place::Host(1..=3)) => {
+                Some(LEASE + AIM)
+            }
             Fault::Cut | Fault::Outbound | Fault::Inbound | Fault::Silent | Fault::Distant => Some(AIM),
             Fault::Mtu | Fault::Proxy => Some(LEASE + AIM),
             Fault::Flapping | Fault::Slow | Fault::Full | Fault::Busy => None,

@@ -2,8 +2,10 @@
 //!
 //! It appends the records of each response and immediately fetches again: the leader acknowledges records when that fetch shows the
 //! new position. While nothing happens, one request waits at the leader. Changes (a new partition, a late append) go out immediately in a
-//! second request, which ends the wait of the first. Partitions do not wait for each other: one that fails, or whose disk is slow, is left
-//! out until it can continue.
+//! second request, which ends the wait of the first. The second one does not wait, and is not interrupted in turn: with two requests
+//! always under way, the leader would send all records twice and never see the follower catch up.
+//!
+//! Partitions do not wait for each other: one that fails, or whose disk is slow, is left out until it can continue.
 
 mod deadlines;
 mod pending_io;
@@ -243,6 +245,7 @@ impl Worker {
         self.quiet = 0;
         self.moved.extend(self.parts.keys());
         let mut pending = VecDeque::new();
+        let mut has_interrupted = false;
         let mut next_check = tokio::time::Instant::now() + CHECK_INTERVAL;
         let mut check_from = PartitionId::default();
         loop {
@@ -261,11 +264,12 @@ impl Worker {
             self.update_positions();
             let may_send = match connection.under_way() {
                 0 => !self.session.is_empty(),
-                1 => self.session.may_interrupt(),
+                1 => self.session.may_interrupt() && !has_interrupted,
                 _ => false,
             };
             if may_send {
-                let wait = self.wait();
+                has_interrupted = connection.under_way() > 0;
+                let wait = if has_interrupted { Duration::ZERO } else { self.wait() };
                 let time_limit = self.shared.keys.socket_timeout + wait;
                 let request = self.request(wait);
                 match tokio::time::timeout(time_limit, connection.send(&request)).await {
