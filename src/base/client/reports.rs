@@ -56,6 +56,8 @@ enumeration! {
         FollowersSlow => "followers_slow",
         /// This broker cannot reach other registered brokers, or could not a short time ago.
         BrokersUnreachable => "brokers_unreachable",
+        /// This broker reaches too few replicas of partitions that it leads, and does not hand them over by itself.
+        LeaderCutOff => "leader_cut_off",
         /// Logs cannot be opened although their directories work.
         LogsNotOpened => "logs_not_opened",
         /// etcd does not respond.

@@ -65,11 +65,11 @@
 //! - **L13** After an unclean election the leader is alone in the ISR, and records that the partition is recovered before it adds anyone.
 //! - **L14** A follower that lacks records is removed early if its link is broken, and if `min.insync.replicas` members, at least two, remain
 //!   that have responded since. Unless the ISR needs it, it joins again only after a pause that doubles with each failure.
-//! - **L15** A leader that reaches too few replicas for `min.insync.replicas` hands over, once for each failure, if the others are registered
-//!   and enough. It refuses `acks=0` and `acks=1` from that decision on. It stays in the ISR until its successor removes it: the others may
-//!   have lost power.
-//! - **L16** A broker without etcd gives up a role when another broker names a higher leader epoch. If its session has ended and no broker
-//!   responds, it gives up each leadership that another replica could have taken. It never takes a role on another broker's word.
+//! - **L15** A leader that reaches too few replicas for `min.insync.replicas` hands over, if the others are registered and enough. It refuses
+//!   `acks=0` and `acks=1` from that decision on. It stays in the ISR until its successor removes it: the others may have lost power. Only a
+//!   leader that has never taken such writes hands over to the ELR, or again after the leadership has gone round.
+//! - **L16** A broker without etcd gives up a role when another broker names a higher leader epoch. If its session has ended, and it reaches
+//!   neither a majority nor a broker with etcd, it gives up each role that the others could have taken. It takes no role on another's word.
 //! - **L17** A broker gives up a session that it cannot use: its deadline has passed while the others have kept etcd, or only small requests
 //!   reach etcd and it has to hand over or falls behind. It is fenced before its registration ends.
 //!

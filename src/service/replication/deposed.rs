@@ -98,16 +98,22 @@ pub enum Outdated {
 pub struct CorrectedImage {
     pub image: Arc<ClusterImage>,
     pub why: Outdated,
-    me: BrokerId,
+    lost: Vec<BrokerId>,
+}
+
+/// Whether a fenced broker may be on the wrong side of a split: no broker that it reaches has etcd, and they are no majority with it. Fewer
+/// lost brokers have more likely died in an outage of etcd, and service goes on.
+pub fn may_be_isolated(reached: &[Option<LinkReport>], lost: usize) -> bool {
+    lost > reached.len() && !reached.iter().flatten().any(|report| report.has_etcd)
 }
 
 impl CorrectedImage {
-    /// `None` if nothing speaks against `own`.
+    /// `None` if nothing speaks against `own`. `lost` are the brokers that may have taken over unnoticed.
     pub fn new(
         own: &ClusterImage,
         me: BrokerId,
         peer: Option<&PeerMetadata>,
-        is_isolated: bool,
+        lost: &[BrokerId],
     ) -> Option<Self> {
         let mut image = own.clone();
         let mut why = None;
@@ -125,25 +131,23 @@ impl CorrectedImage {
             }
         }
 
-        if is_isolated && !mutated(Mutation::L16LeadsIsolated) {
-            forget_own_leaderships(&mut image, me);
+        if !lost.is_empty() && !mutated(Mutation::L16LeadsIsolated) {
+            forget_own_leaderships(&mut image, me, lost);
             why = Some(Outdated::Isolated);
         }
 
-        why.map(|why| Self { image: Arc::new(image), why, me })
+        why.map(|why| Self { image: Arc::new(image), why, lost: lost.to_vec() })
     }
 
     /// The state from which a replica takes its role: `state`, but without a leader if that is in doubt. The epochs stay, so the role begins
     /// again if the doubt ends.
     pub fn role_state(&self, topic: TopicId, index: i32, state: &Arc<PartitionImage>) -> Arc<PartitionImage> {
-        let is_replaced = self.image.partition(topic, index).is_some_and(|corrected| {
-            let is_forgotten = corrected.leader_epoch == state.leader_epoch && corrected.leader.is_none();
-            corrected.leader_epoch > state.leader_epoch || is_forgotten
-        });
-        // Consumers that read from this follower would wait for records for ever.
-        let follows_nobody = self.why == Outdated::Isolated && !is_led_by(state, self.me);
-
-        if is_replaced || follows_nobody {
+        let is_replaced = self
+            .image
+            .partition(topic, index)
+            .is_some_and(|corrected| corrected.leader_epoch > state.leader_epoch);
+        // A follower's role ends too, or the consumers that read from it would wait for ever.
+        if is_replaced || has_candidate_among(state, &self.lost) {
             Arc::new(PartitionImage { leader: None, ..PartitionImage::clone(state) })
         } else {
             Arc::clone(state)
@@ -151,8 +155,8 @@ impl CorrectedImage {
     }
 }
 
-fn is_led_by(state: &PartitionImage, id: BrokerId) -> bool {
-    state.leader.is_some_and(|leader| leader.id == id)
+fn has_candidate_among(state: &PartitionImage, brokers: &[BrokerId]) -> bool {
+    state.isr.iter().chain(&state.elr).any(|entry| brokers.contains(&entry.id))
 }
 
 /// Copies the controller, and the leaders of later epochs. Returns whether there are any of those.
@@ -177,13 +181,12 @@ fn adopt_leaders(image: &mut ClusterImage, me: BrokerId, leaders: &Leaders) -> b
     has_later_leaders
 }
 
-/// Removes `me` as the leader wherever another replica could have been elected.
-fn forget_own_leaderships(image: &mut ClusterImage, me: BrokerId) {
+/// Removes `me` as the leader wherever one of the `lost` brokers could have been elected.
+fn forget_own_leaderships(image: &mut ClusterImage, me: BrokerId, lost: &[BrokerId]) {
     let before = image.clone();
     for (topic, index, state) in before.partitions() {
-        let has_candidate = state.isr.iter().chain(&state.elr).any(|entry| entry.id != me);
-        if is_led_by(state, me)
-            && has_candidate
+        if state.leader.is_some_and(|leader| leader.id == me)
+            && has_candidate_among(state, lost)
             && let Some(state) = image.partition_mut(topic.id, index)
         {
             Arc::make_mut(state).leader = None;
@@ -243,7 +246,7 @@ mod tests {
     #[test]
     fn later_leader_is_named_but_not_followed() {
         let world = World::new(&[1, 2, 3]);
-        let corrected = CorrectedImage::new(&world.image, id(1), Some(&peer_naming(2, 1)), false).unwrap();
+        let corrected = CorrectedImage::new(&world.image, id(1), Some(&peer_naming(2, 1)), &[]).unwrap();
         assert_eq!(named_leader(&corrected), Some(id(2)));
         assert_eq!(corrected.role_state(topic(), 0, world.state()).leader, None);
     }
@@ -252,7 +255,7 @@ mod tests {
     fn later_leader_is_not_named_if_it_is_unknown_or_this_broker() {
         let world = World::new(&[1, 2, 3]);
         for leader in [1, 4] {
-            let corrected = CorrectedImage::new(&world.image, id(1), Some(&peer_naming(leader, 2)), false);
+            let corrected = CorrectedImage::new(&world.image, id(1), Some(&peer_naming(leader, 2)), &[]);
             assert_eq!(named_leader(&corrected.unwrap()), None);
         }
     }
@@ -265,7 +268,7 @@ mod tests {
         foreign.leaders.cluster_id = "other".to_owned();
 
         for peer in [peer_naming(1, 0), older, foreign] {
-            assert!(CorrectedImage::new(&world.image, id(1), Some(&peer), false).is_none(), "{peer:?}");
+            assert!(CorrectedImage::new(&world.image, id(1), Some(&peer), &[]).is_none(), "{peer:?}");
         }
     }
 
@@ -273,10 +276,11 @@ mod tests {
     fn isolated_broker_keeps_only_leaderships_that_nobody_else_can_take() {
         let keeps_role = |replicas: &[i32]| {
             let world = World::new(replicas);
-            let corrected = CorrectedImage::new(&world.image, id(1), None, true).unwrap();
+            let corrected = CorrectedImage::new(&world.image, id(1), None, &[id(2)]).unwrap();
             corrected.role_state(topic(), 0, world.state()).leader.is_some()
         };
         assert!(keeps_role(&[1]));
+        assert!(keeps_role(&[1, 3]));
         assert!(!keeps_role(&[1, 2]));
         assert!(!keeps_role(&[2, 1]));
     }

@@ -65,7 +65,7 @@ pub struct IsrCheckQueue {
     pub busy: PartitionSet,
     /// Unused partitions: they are checked when there is time.
     pub idle: PartitionSet,
-    /// Partitions that since the start were offline, waited long for a follower, or had a newer leader epoch than etcd.
+    /// Partitions that since the start were offline or cut off, waited long for a follower, or had a newer leader epoch than etcd.
     pub troubled: PartitionSet,
     roles: Notify,
 }

@@ -86,6 +86,17 @@ impl Link {
         self.timeout.saturating_sub(outages).max(self.timeout / 3) + self.round_trip * 2
     }
 
+    /// The time that a request gets in addition on a full link, where TCP may have to repeat a packet more than once.
+    pub fn extra_time(&self) -> Duration {
+        self.round_trip * 8
+    }
+
+    /// When a reaction to the present failure may be repeated that was last tried `at` that time. The pause doubles with each attempt.
+    pub fn next_attempt_after(&self, at: Duration) -> Duration {
+        let failed_for = at.saturating_sub(self.up_until);
+        at + failed_for.clamp(self.timeout * FIRST_PAUSE, self.timeout * LONGEST_PAUSE)
+    }
+
     /// The other host has responded to a packet after `round_trip`. All packets of the `outage` before that one were lost.
     pub fn host_responded(&mut self, round_trip: Duration, outage: Duration, now: Duration) {
         // The queues of a full link run empty now and then, so one quick response says little.

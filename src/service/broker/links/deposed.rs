@@ -17,7 +17,7 @@ use crate::metadata::SessionState;
 use crate::metadata::image::ClusterImage;
 use crate::replication::IsrCheckQueue;
 use crate::replication::deposed::{
-    CorrectedImage, EtcdOutage, OutageRound, Outdated, PeerMetadata, SessionStep,
+    CorrectedImage, EtcdOutage, OutageRound, Outdated, PeerMetadata, SessionStep, may_be_isolated,
 };
 use crate::replication::links::LinkState;
 use crate::types::BrokerId;
@@ -51,11 +51,11 @@ struct Corrector {
 }
 
 /// What a corrected image was computed from.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(PartialEq, Eq)]
 struct Inputs {
     own_revision: i64,
     peer_revision: Option<i64>,
-    is_isolated: bool,
+    lost: Vec<BrokerId>,
 }
 
 impl Corrector {
@@ -64,14 +64,12 @@ impl Corrector {
         let others: Vec<BrokerId> = linked_brokers(&self.cx, image).map(|broker| broker.id).collect();
         let session = self.cx.metadata.session();
         let may_be_deposed = self.cx.may_be_deposed();
-        let links = Arc::clone(&self.cx.links);
-        let is_broken = |id: &BrokerId| links.to(*id).state() == LinkState::Broken;
         if others.is_empty() || (session.reachable && !may_be_deposed) {
             self.outage = EtcdOutage::default();
             self.peer = None;
             self.used = None;
             self.publish(None);
-            let has_broken_link = others.iter().any(is_broken);
+            let has_broken_link = others.iter().any(|id| self.is_broken(*id));
             let pause =
                 if has_broken_link { PROBE_INTERVAL } else { session.remaining.min(SESSION_CHECK_INTERVAL) };
             return (!others.is_empty()).then_some(pause);
@@ -84,18 +82,36 @@ impl Corrector {
             self.resign_if_due(&session, &others, image);
         }
 
-        let is_cut_off = others.iter().all(is_broken);
-        // The leaders need large packets, which a link may lose although its probes pass.
-        let lacks_leaders = is_cut_off || self.ask_newer_broker(&others, image).await.is_err();
+        let lost = self.learn_leaders(&others, image).await;
         let inputs = Inputs {
             own_revision: image.revision,
             peer_revision: self.peer.as_ref().map(|peer| peer.revision),
-            is_isolated: may_be_deposed && lacks_leaders,
+            lost: if may_be_deposed { lost } else { Vec::new() },
         };
-        if self.used.replace(inputs) != Some(inputs) {
-            self.publish(CorrectedImage::new(image, self.cx.id(), self.peer.as_ref(), inputs.is_isolated));
+        if self.used.as_ref() != Some(&inputs) {
+            self.publish(CorrectedImage::new(image, self.cx.id(), self.peer.as_ref(), &inputs.lost));
+            self.used = Some(inputs);
         }
         Some(PROBE_INTERVAL)
+    }
+
+    fn is_broken(&self, id: BrokerId) -> bool {
+        self.cx.links.to(id).state() == LinkState::Broken
+    }
+
+    /// Learns the leaders if that is possible. Otherwise returns the brokers that may have taken over unnoticed.
+    async fn learn_leaders(&mut self, others: &[BrokerId], image: &ClusterImage) -> Vec<BrokerId> {
+        let (lost, reached): (Vec<_>, Vec<_>) = others.iter().partition(|id| self.is_broken(**id));
+        let reports: Vec<_> = reached.iter().map(|id| self.cx.links.report_of(*id)).collect();
+        if may_be_isolated(&reports, lost.len()) {
+            return lost;
+        }
+
+        match self.ask_newer_broker(&reached, image).await {
+            Ok(()) => Vec::new(),
+            // The leaders need large packets, which a link may lose although its probes pass.
+            Err(_) => others.to_vec(),
+        }
     }
 
     fn resign_if_due(&mut self, session: &SessionState, others: &[BrokerId], image: &ClusterImage) {
@@ -162,7 +178,7 @@ pub const fn describe(why: Outdated) -> &'static str {
             "the cluster goes on without this broker: it sends clients to the leaders that other brokers name"
         }
         Outdated::Isolated => {
-            "this broker reaches neither etcd nor another broker: it sends its clients away"
+            "this broker reaches neither etcd nor a broker that has etcd: it sends its clients away"
         }
     }
 }

@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 use super::host::HostCheck;
 use crate::broker::context::BrokerContext;
-use crate::broker::context::links::PROBE_INTERVAL;
+use crate::broker::context::links::{Links, PROBE_INTERVAL};
 use crate::broker::peers::RESPONSE_TIMEOUT;
 use crate::client::reports::{LinkProbe, LinkReport};
 use crate::client::{BrokerConn, ClientError};
@@ -87,7 +87,7 @@ impl Prober {
             biased;
             report = self.until_response(&probe) => return Ok(report),
             () = host.until_silent(), if !is_broken => "its host does not respond".to_owned(),
-            () = sleep_in_steps(limit) => format!("it accepts connections, but did not respond within {limit:?}"),
+            () = until_response_limit(&cx.links, id) => format!("it accepts connections, but did not respond within {limit:?}"),
         };
         Err(self.last_error.as_ref().map_or_else(|| format!("{address}: {cause}"), ToString::to_string))
     }
@@ -105,15 +105,21 @@ impl Prober {
     }
 
     async fn send(&mut self, probe: &LinkProbe) -> Result<Option<LinkReport>, ClientError> {
+        let extra_time = self.cx.links.to(self.target.id).extra_time();
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
             None => {
-                BrokerConn::connect_as(&self.security, &self.target.address, CLIENT_ID, RESPONSE_TIMEOUT)
-                    .await?
+                BrokerConn::connect_as(
+                    &self.security,
+                    &self.target.address,
+                    CLIENT_ID,
+                    RESPONSE_TIMEOUT + extra_time,
+                )
+                .await?
             }
         };
         // If only this connection is lost, as when a firewall forgets it, there is time for another one.
-        connection.set_timeout(self.cx.links.response_limit * 2 / 3);
+        connection.set_timeout(self.cx.links.response_limit * 2 / 3 + extra_time);
 
         let report = connection.probe_link(self.target.id.get(), probe).await?;
         self.connection = Some(connection);
@@ -121,10 +127,11 @@ impl Prober {
     }
 }
 
-/// Sleeps for `time`, not counting a time in which this process did not run: the response may be waiting to be read.
-async fn sleep_in_steps(time: Duration) {
+/// Sleeps in steps, so that a time in which this process did not run counts little: the response may be waiting to be read.
+async fn until_response_limit(links: &Links, id: BrokerId) {
     const STEPS: u32 = 8;
     for _ in 0..STEPS {
-        tokio::time::sleep(time / STEPS).await;
+        tokio::time::sleep(links.response_limit / STEPS).await;
     }
+    tokio::time::sleep(links.to(id).extra_time()).await;
 }

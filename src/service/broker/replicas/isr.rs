@@ -16,6 +16,7 @@ use crate::broker::context::health::LASTING;
 use crate::metadata::PartitionOutcome;
 use crate::metadata::image::{ClusterImage, ReplicaEntry};
 use crate::metadata::txn::partitions::PartitionChange;
+use crate::replication::leader::Leader;
 use crate::replication::{Partition, PartitionSet};
 use crate::telemetry::events;
 use crate::telemetry::labels::ElectionLabel;
@@ -102,7 +103,8 @@ impl Checks {
         for partition in partitions.iter().filter(|partition| !partition.is_idle()) {
             again.add(partition);
             // It may become a problem before the next check.
-            if !partition.waits_for(LASTING.saturating_sub(CHECK_INTERVAL_MAX)).is_empty() {
+            let waits = !partition.waits_for(LASTING.saturating_sub(CHECK_INTERVAL_MAX)).is_empty();
+            if waits || partition.with_leader(Leader::is_cut_off) == Some(true) {
                 replicas.isr_checks.troubled.add(partition);
             }
         }

@@ -32,7 +32,8 @@ fn check_waiting_writes(cx: &BrokerContext, partitions: &[Arc<Partition>]) {
         if followers.iter().any(|id| cx.links.to(*id).state() == LinkState::Broken) {
             partition.request_isr_check();
         }
-        awaited.extend(followers);
+        // Another follower may have got the oldest record just before its link broke too.
+        partition.with_leader(|leader| awaited.extend(leader.committed.isr.iter().map(|entry| entry.id)));
         slow.extend(partition.waits_for(SLOW_WRITE));
     }
 

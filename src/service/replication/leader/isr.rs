@@ -30,7 +30,7 @@ impl Leader {
             log_end => !follower.in_isr && log_end.is_none(),
         };
         let is_settled = self.pending.is_none() && self.in_flight.is_none() && !self.committed.recovering;
-        is_settled && self.followers.iter().all(rests)
+        is_settled && self.followers.iter().all(rests) && !self.is_cut_off()
     }
 
     /// To be called before the first append after a pause. Followers do not repeat their positions of idle partitions, so those that have all

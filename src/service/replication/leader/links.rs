@@ -18,12 +18,20 @@ pub struct HandOver {
     decided_at: Duration,
 }
 
+/// What a replica knows from all its leader epochs.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct LeaderHistory {
+    pub last_hand_over: Option<HandOver>,
+    /// Producers with acks=0 or 1 write to it. They would lose all that it has taken since it was cut off.
+    pub has_unreplicated_writes: bool,
+}
+
 impl Leader {
-    /// Applies the newest state of the links, before [`Leader::propose`]. `earlier` is the last [`Leader::hand_over`] of this replica.
+    /// Applies the newest state of the links, before [`Leader::propose`].
     pub fn observe_links(
         &mut self,
         links: &Arc<LinkTable>,
-        earlier: Option<HandOver>,
+        history: LeaderHistory,
         image: &ClusterImage,
         now: Duration,
     ) {
@@ -37,7 +45,11 @@ impl Leader {
         if self.hand_over.is_some() && self.pending.is_some() {
             return;
         }
-        let successor = if self.should_hand_over(earlier) { self.next_in_turn(image) } else { None };
+        let successor = if self.is_cut_off() && !self.has_tried_hand_over(history, now) {
+            self.successor(image, history)
+        } else {
+            None
+        };
         self.hand_over = successor.map(|to| HandOver { to, epoch: self.epoch, decided_at: now });
     }
 
@@ -63,28 +75,46 @@ impl Leader {
         self.link(follower).map_or(LinkState::Up, Link::state)
     }
 
-    fn should_hand_over(&self, earlier: Option<HandOver>) -> bool {
-        let others = || self.followers.iter().filter(|follower| follower.may_join);
-        let broken =
-            || others().filter_map(|other| self.link(other)).filter(|link| link.state() == LinkState::Broken);
-        let reachable = 1 + others().count() - broken().count();
-        if reachable >= self.min_isr() || others().count() < self.min_isr() {
+    /// The broken links to followers that are registered and do not stop.
+    fn broken_links(&self) -> impl Iterator<Item = &Link> {
+        let others = self.followers.iter().filter(|follower| follower.may_join);
+        others.filter_map(|other| self.link(other)).filter(|link| link.state() == LinkState::Broken)
+    }
+
+    /// Whether this leader reaches too few replicas for acks=all, although the others would be enough without it.
+    pub fn is_cut_off(&self) -> bool {
+        let others = self.followers.iter().filter(|follower| follower.may_join).count();
+        let reachable = 1 + others - self.broken_links().count();
+        reachable < self.min_isr() && others >= self.min_isr()
+    }
+
+    /// Whether the leadership has gone round and come back, because all links are broken. Only another attempt can show that the others
+    /// reach each other again, so there is one after a pause, unless it would lose records.
+    fn has_tried_hand_over(&self, history: LeaderHistory, now: Duration) -> bool {
+        let Some(last) = history.last_hand_over else { return false };
+        if last.epoch == self.epoch || !self.began_with_hand_over || mutated(Mutation::L15Repeats) {
             return false;
         }
 
-        // All links may be broken. The leadership then goes round once, and stays here until a link has been up again.
-        let is_repeated = earlier.is_some_and(|earlier| {
-            earlier.epoch != self.epoch && broken().all(|link| link.up_until() <= earlier.decided_at)
-        });
-        !is_repeated || mutated(Mutation::L15Repeats)
+        self.broken_links().all(|link| {
+            let is_same_failure = link.up_until() <= last.decided_at;
+            is_same_failure
+                && (history.has_unreplicated_writes || now < link.next_attempt_after(last.decided_at))
+        })
     }
 
     /// The next replica after this one that can lead. With the first of the assignment, two brokers would only hand over to each other.
-    fn next_in_turn(&self, image: &ClusterImage) -> Option<BrokerId> {
+    fn successor(&self, image: &ClusterImage, history: LeaderHistory) -> Option<BrokerId> {
         let replicas = &self.committed.replicas;
         let place = replicas.iter().position(|id| *id == self.me.id)?;
         let mut others = replicas.iter().copied().cycle().skip(place + 1).take(replicas.len() - 1);
-        others.find(|id| election::may_take_over(image, &self.committed, *id))
+
+        let in_sync = others.clone().find(|id| election::may_take_over(image, &self.committed, *id));
+        // A replica in the ELR has all committed records, but may lack hours of the others.
+        if in_sync.is_some() || history.has_unreplicated_writes {
+            return in_sync;
+        }
+        others.find(|id| self.eligible.contains(id) && election::accepts_leadership(image, *id))
     }
 
     /// The smallest ISR that an early removal may leave. A leader that remains alone may be the one that is cut off.

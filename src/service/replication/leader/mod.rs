@@ -12,7 +12,7 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use self::links::HandOver;
+pub use self::links::{HandOver, LeaderHistory};
 use super::links::LinkTable;
 use super::replica_selector::ReplicaView;
 use super::{election, members};
@@ -70,7 +70,9 @@ pub struct Leader {
     /// `None` while the early reactions to broken links are off.
     links: Option<Arc<LinkTable>>,
     hand_over: Option<HandOver>,
-    /// The last leader, if it handed over because of broken links, until it fetches or has left the ISR.
+    /// The last leader handed over because of broken links.
+    began_with_hand_over: bool,
+    /// That leader, until it fetches or has left the ISR.
     cut_off_predecessor: Option<BrokerId>,
 }
 
@@ -146,6 +148,7 @@ impl Leader {
             followers: Vec::with_capacity(committed.replicas.len()),
             links: None,
             hand_over: None,
+            began_with_hand_over: election::cut_off_predecessor(committed).is_some(),
             cut_off_predecessor: election::cut_off_predecessor(committed),
         };
         leader.update_followers(image, now);

@@ -16,7 +16,7 @@ use crate::metadata::txn::partitions::PartitionChange;
 use crate::protocol::records::batch::ProducedBatch;
 use crate::replication::fetch_waiter::Readable;
 use crate::replication::follower::{self, FetchPosition};
-use crate::replication::leader::Leader;
+use crate::replication::leader::{Leader, LeaderHistory};
 use crate::replication::links::LinkTable;
 use crate::types::mutation::{Mutation, mutated};
 use crate::types::{BrokerId, LeaderEpoch, MaybeFuture, Offset, PartitionEpoch};
@@ -215,8 +215,11 @@ impl Partition {
                 return Err(self.not_leader(&Role::Leader { epoch: leader.epoch }));
             }
         }
-        if acks.all_within.is_none() && leader.refuses_unreplicated_writes() {
-            return Err(self.not_leader(&Role::Leader { epoch: leader.epoch }));
+        if acks.all_within.is_none() {
+            if leader.refuses_unreplicated_writes() {
+                return Err(self.not_leader(&Role::Leader { epoch: leader.epoch }));
+            }
+            self.has_unreplicated_writes.store(true, Ordering::Relaxed);
         }
         if acks.all_within.is_some() && !leader.has_min_isr() {
             return Err(PartitionError::NotEnoughReplicas {
@@ -377,7 +380,11 @@ impl Partition {
     pub fn observe_links(&self, links: &Arc<LinkTable>, image: &ClusterImage) {
         let assigned = self.assigned.read();
         if let ActiveRole::Leader(leader) = &mut *self.active.lock() {
-            leader.observe_links(links, assigned.hand_over.as_deref().copied(), image, self.clock.elapsed());
+            let history = LeaderHistory {
+                last_hand_over: assigned.hand_over.as_deref().copied(),
+                has_unreplicated_writes: self.has_unreplicated_writes.load(Ordering::Relaxed),
+            };
+            leader.observe_links(links, history, image, self.clock.elapsed());
             // A follower that was about to join may have held the high watermark back.
             self.advance(leader);
         }

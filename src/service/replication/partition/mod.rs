@@ -102,6 +102,8 @@ pub struct Partition {
     uncommitted_bytes: AtomicI64,
     /// Whether it has appended as leader since the last [`Partition::begin_check_interval`].
     has_appends: AtomicBool,
+    /// Whether it has ever taken acks=0 or 1 as the leader of a replicated partition.
+    has_unreplicated_writes: AtomicBool,
     /// See [`Partition::note_restore`].
     is_after_restore: AtomicBool,
     waiting_appends: Arc<producer_queue::WaitingAppends>,
@@ -126,7 +128,7 @@ struct Assigned {
     offline_state: Option<offline::OfflineReplica>,
     /// An ISR change with an unknown outcome from the last leadership. It still counts if this broker leads again in the same epoch.
     unsettled: Option<Box<UnsettledChange>>,
-    /// The last hand-over because of broken links, which is not repeated for the same failure (rule L15).
+    /// The last hand-over because of broken links (rule L15).
     hand_over: Option<Box<HandOver>>,
 }
 
@@ -201,6 +203,7 @@ impl Partition {
                 watches: FetchWaiters::default(),
                 uncommitted_bytes: AtomicI64::new(0),
                 has_appends: AtomicBool::new(false),
+                has_unreplicated_writes: AtomicBool::new(false),
                 is_after_restore: AtomicBool::new(false),
                 waiting_appends: Arc::default(),
                 isr_checks,

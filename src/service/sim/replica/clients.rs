@@ -53,6 +53,7 @@ impl Replica {
                 if fenced && replicated && !acks_all {
                     context.facts.push(Observation::TakenLate { partition: self.partition });
                 }
+                self.history.has_unreplicated_writes |= !acks_all;
                 let epoch = core.epoch;
                 self.write(Write::Lead { epoch, request, acks_all }, context);
             }

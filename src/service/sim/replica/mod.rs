@@ -16,7 +16,7 @@ use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaEntry};
 use crate::metadata::txn::partitions::PartitionChange;
 use crate::replication::election::ElectionRules;
 use crate::replication::follower::{self, EpochLog, OutOfRange, Truncation};
-use crate::replication::leader::{HandOver, Leader, Rules, UnsettledChange};
+use crate::replication::leader::{Leader, LeaderHistory, Rules, UnsettledChange};
 use crate::replication::links::LinkTable;
 use crate::replication::members;
 use crate::replication::offline::{self, Decision, OfflineReason, Stage};
@@ -60,7 +60,7 @@ pub struct Replica {
     late: Vec<DelayedProduce>,
     /// What outlives a leadership.
     unsettled: Option<UnsettledChange>,
-    hand_over: Option<HandOver>,
+    history: LeaderHistory,
 }
 
 #[derive(Debug, Default)]
@@ -137,7 +137,7 @@ impl Replica {
             writes: VecDeque::new(),
             late: Vec::new(),
             unsettled: None,
-            hand_over: None,
+            history: LeaderHistory::default(),
         }
     }
 
@@ -322,7 +322,7 @@ impl Replica {
         let Role::Leader(leading) = role else { return };
         let leading = *leading;
         self.unsettled = leading.core.unsettled();
-        self.hand_over = leading.core.hand_over().or(self.hand_over);
+        self.history.last_hand_over = leading.core.hand_over().or(self.history.last_hand_over);
         for (_, (fetch, _)) in leading.fetches {
             respond(context, &fetch, Body::Error);
         }
@@ -603,7 +603,7 @@ impl Replica {
         if leading.not_before > now {
             return None;
         }
-        leading.core.observe_links(links, self.hand_over, image, duration(now));
+        leading.core.observe_links(links, self.history, image, duration(now));
         let change = leading.core.propose(image.at(topic_id(), partition), duration(now))?;
         leading.core.sent(&change);
         leading.not_before = now + 20;

@@ -170,6 +170,50 @@ fn leadership_goes_round_once_if_all_links_are_broken() {
     });
 }
 
+/// All links break for `time`, and then only the one between brokers 2 and 3 comes back.
+fn leave_broker_1_cut_off_after(world: &mut World, time: u64) {
+    world.cut_off(1);
+    world.cut_off(2);
+    world.run(time);
+    world.mend_both(2, 3);
+    world.run(2 * time);
+}
+
+#[test]
+fn leader_hands_over_again_when_the_others_reach_each_other_again() {
+    for time in [500, 1_000, 2_000, 3_000, 5_000] {
+        let mut world = cluster(3, 2);
+        leave_broker_1_cut_off_after(&mut world, time);
+        assert_eq!(world.isr(), [2, 3], "{time}");
+        world.ends_well();
+    }
+}
+
+#[test]
+fn leader_does_not_hand_over_again_if_that_would_lose_records_with_acks_1() {
+    let mut world = cluster(3, 2);
+    world.produce(1, false);
+    leave_broker_1_cut_off_after(&mut world, 1_000);
+    assert_eq!((world.leader(), world.isr()), (Some(1), vec![1]));
+    world.ends_well();
+}
+
+#[test]
+fn deposed_leader_sends_its_consumers_away_although_it_reaches_a_broker_of_its_zone() {
+    let mut world = World::new(4).with_probes().topic(3, 2);
+    for broker in [1, 4] {
+        world.cut_etcd(broker);
+        world.cut_both(broker, 2);
+        world.cut_both(broker, 3);
+    }
+    world.run(2_000);
+
+    let read = world.read(1, 0, None);
+    world.run(20);
+    assert_eq!(world.refusal(read), Some(ApiError::NotLeader));
+    world.ends_well();
+}
+
 #[test]
 fn deposed_leader_sends_its_consumers_away() {
     guarded(&[Mutation::L16IgnoresEpoch, Mutation::L16LeadsIsolated], || {

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use super::World;
 use crate::client::inter_broker::{Leaders, PartitionLeader};
 use crate::client::reports::LinkReport;
-use crate::replication::deposed::{CorrectedImage, EtcdOutage, OutageRound, PeerMetadata, SessionStep};
+use crate::replication::deposed::{
+    CorrectedImage, EtcdOutage, OutageRound, PeerMetadata, SessionStep, may_be_isolated,
+};
 use crate::replication::election::leader_now;
 use crate::replication::links::{Link, LinkState};
 use crate::sim::duration;
@@ -36,14 +38,7 @@ impl World {
 
     fn resign_if_due(&mut self, host: BrokerId, others: &[BrokerId]) {
         let now = self.now;
-        let report = |other: &Process| LinkReport {
-            state: LinkState::Up,
-            revision: other.image.revision,
-            is_sender_registered: other.image.brokers.contains_key(&host),
-            has_etcd: !self.etcd.down && !other.is_fenced(now),
-        };
-        let reports: Vec<LinkReport> =
-            others.iter().filter_map(|id| self.reached(host, *id)).map(report).collect();
+        let reports: Vec<LinkReport> = others.iter().filter_map(|id| self.report_of(*id, host)).collect();
 
         let process = self.process_mut(host.get());
         let Some(lease) = process.held().map(|held| held.lease) else { return };
@@ -71,11 +66,20 @@ impl World {
         if is_cut { None } else { self.nodes[&to].process.as_ref() }
     }
 
+    fn report_of(&self, other: BrokerId, asking: BrokerId) -> Option<LinkReport> {
+        let other = self.reached(asking, other)?;
+        Some(LinkReport {
+            state: other.links.get(&asking).map_or(LinkState::Up, Link::own_state),
+            revision: other.image.revision,
+            is_sender_registered: other.image.brokers.contains_key(&asking),
+            has_etcd: !self.etcd.down && !other.is_fenced(self.now),
+        })
+    }
+
     fn probe(&mut self, from: BrokerId, to: BrokerId) {
         let now = self.now;
         let is_paused = self.nodes[&to].paused;
-        let reported =
-            self.reached(from, to).map(|other| other.links.get(&from).map_or(LinkState::Up, Link::own_state));
+        let reported = self.report_of(to, from).map(|report| report.state);
 
         let process = self.process_mut(from.get());
         let link =
@@ -102,8 +106,11 @@ impl World {
         let reached = others.iter().filter_map(|id| self.reached(host, *id));
         let peer =
             reached.max_by_key(|other| other.image.revision).map(|other| metadata_of(other, process.id));
-        let is_isolated = others.iter().all(|id| process.links[id].state() == LinkState::Broken);
-        CorrectedImage::new(&process.image, process.id, peer.as_ref(), is_isolated)
+        let (lost, reached): (Vec<_>, Vec<_>) =
+            others.iter().partition(|id| process.links[id].state() == LinkState::Broken);
+        let reports: Vec<_> = reached.iter().map(|id| self.report_of(*id, host)).collect();
+        let lost = if may_be_isolated(&reports, lost.len()) { lost } else { Vec::new() };
+        CorrectedImage::new(&process.image, process.id, peer.as_ref(), &lost)
     }
 }
 

@@ -17,13 +17,15 @@ pub(super) struct PendingFetch {
     quiet_since: Instant,
     /// How long no byte may arrive.
     quiet_limit: Duration,
+    /// What a full link adds to that.
+    extra_time: Duration,
     /// When the whole response must be there (`replica.socket.timeout.ms`).
     times_out_at: Instant,
 }
 
 impl PendingFetch {
     pub fn next_deadline(&self) -> Instant {
-        self.times_out_at.min(self.quiet_since + self.quiet_limit)
+        self.times_out_at.min(self.quiet_since + self.quiet_limit + self.extra_time)
     }
 }
 
@@ -35,6 +37,7 @@ impl Worker {
         PendingFetch {
             quiet_since: now,
             quiet_limit: limit.max(wait + limit / 2),
+            extra_time: Duration::ZERO,
             times_out_at: now + self.shared.keys.socket_timeout + wait,
         }
     }
@@ -54,15 +57,16 @@ impl Worker {
             fetch.quiet_since = fetch.quiet_since.max(received_at);
         }
 
+        let link = self.shared.links.to(self.leader);
+        fetch.extra_time = link.extra_time();
         let quiet_for = now.duration_since(fetch.quiet_since);
-        if quiet_for >= fetch.quiet_limit {
+        if quiet_for >= fetch.quiet_limit + fetch.extra_time {
             self.note_stall();
             return Err(Ended::Silent);
         }
 
         // When the link is back, a new connection works long before TCP repeats its packets on this one.
-        let links = &self.shared.links;
-        let is_broken = links.has_early_reactions() && links.to(self.leader).own_state() == LinkState::Broken;
+        let is_broken = self.shared.links.has_early_reactions() && link.own_state() == LinkState::Broken;
         if now >= fetch.times_out_at || (is_broken && quiet_for >= MOMENT) {
             return Err(Ended::Silent);
         }

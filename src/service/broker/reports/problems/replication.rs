@@ -6,11 +6,14 @@ use crate::broker::context::health::LASTING;
 use crate::broker::links::linked_brokers;
 use crate::broker::reports::Reports;
 use crate::client::reports::{LinkState, Problem, ProblemKind};
+use crate::replication::leader::Leader;
 
 impl Reports {
     pub(super) fn of_replication(&self) -> impl Iterator<Item = Problem> {
         let waiting_writes = self.stalled_followers().or_else(|| self.slow_followers());
-        [self.broken_links(), self.not_fetched(), waiting_writes].into_iter().flatten()
+        [self.broken_links(), self.cut_off_leaders(), self.not_fetched(), waiting_writes]
+            .into_iter()
+            .flatten()
     }
 
     fn broken_links(&self) -> Option<Problem> {
@@ -35,6 +38,21 @@ impl Reports {
             broken.join("; ")
         );
         (!broken.is_empty()).then(|| Problem::new(ProblemKind::BrokersUnreachable, broken.len(), text))
+    }
+
+    fn cut_off_leaders(&self) -> Option<Problem> {
+        let stays = |leader: &Leader| leader.is_cut_off() && leader.hand_over().is_none();
+        let mut partitions = self.troubled();
+        partitions.retain(|partition| partition.with_leader(stays) == Some(true));
+
+        let text = format!(
+            "it leads {} partitions and reaches too few of their replicas, the first is {}: repair its links; or, if the other brokers reach \
+             each other, run `ketcd cluster drain {}`, which gives up the records that only this broker has taken with acks=0 or 1",
+            partitions.len(),
+            partitions.first()?.name(),
+            self.cx.id()
+        );
+        Some(Problem::new(ProblemKind::LeaderCutOff, partitions.len(), text))
     }
 
     fn slow_followers(&self) -> Option<Problem> {
