@@ -94,6 +94,8 @@ pub enum Mutation {
     L15TakesRecords,
     /// A leader hands over again and again while all links are broken.
     L15Repeats,
+    /// A leader hands over to a follower that lacks a backlog of records with acks=1.
+    L15LosesBacklog,
     /// A broker without etcd keeps its role although another broker names a higher leader epoch.
     L16IgnoresEpoch,
     /// A broker that reaches neither etcd nor another broker goes on leading.

@@ -67,7 +67,8 @@
 //!   that have responded since. Unless the ISR needs it, it joins again only after a pause that doubles with each failure.
 //! - **L15** A leader that reaches too few replicas for `min.insync.replicas` hands over, if the others are registered and enough. It refuses
 //!   `acks=0` and `acks=1` from that decision on. It stays in the ISR until its successor removes it: the others may have lost power. Only a
-//!   leader that has never taken such writes hands over to the ELR, or again after the leadership has gone round.
+//!   leader that has never taken such writes hands over to the ELR, to a follower that lacks a backlog, or again after the leadership has gone
+//!   round.
 //! - **L16** A broker without etcd gives up a role when another broker names a higher leader epoch. If its session has ended, and it reaches
 //!   neither a majority nor a broker with etcd, it gives up each role that the others could have taken. It takes no role on another's word.
 //! - **L17** A broker gives up a session that it cannot use: its deadline has passed while the others have kept etcd, or only small requests

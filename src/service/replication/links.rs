@@ -91,6 +91,15 @@ impl Link {
         self.round_trip * 8
     }
 
+    /// Whether the link has been broken for longer than it takes to react to that.
+    pub fn is_long_broken(&self, now: Duration) -> bool {
+        self.broken_at().is_some_and(|at| now > at + self.reaction_time())
+    }
+
+    pub fn reaction_time(&self) -> Duration {
+        self.timeout * 2
+    }
+
     /// When a reaction to the present failure may be repeated that was last tried `at` that time. The pause doubles with each attempt.
     pub fn next_attempt_after(&self, at: Duration) -> Duration {
         let failed_for = at.saturating_sub(self.up_until);

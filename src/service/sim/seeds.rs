@@ -31,7 +31,7 @@ const FOUND_BY_OPERATORS: [Mutation; 4] =
     [Mutation::E15OnlyEpochs, Mutation::E16NotHeld, Mutation::E17OnlyAssigned, Mutation::E18Deletes];
 
 /// These break no invariant of the checker: they stop clients, or lose records that it does not promise. `scenarios/links.rs` finds them.
-const FOUND_BY_SCENARIOS: [Mutation; 10] = [
+const FOUND_BY_SCENARIOS: [Mutation; 11] = [
     Mutation::L12BeforeImage,
     Mutation::L14BelowTwo,
     Mutation::L14NotResponded,
@@ -39,6 +39,7 @@ const FOUND_BY_SCENARIOS: [Mutation; 10] = [
     Mutation::L15LeavesIsr,
     Mutation::L15TakesRecords,
     Mutation::L15Repeats,
+    Mutation::L15LosesBacklog,
     Mutation::L16IgnoresEpoch,
     Mutation::L16LeadsIsolated,
     Mutation::L17ResignsWithAll,

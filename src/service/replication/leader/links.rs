@@ -46,7 +46,7 @@ impl Leader {
             return;
         }
         let successor = if self.is_cut_off() && !self.has_tried_hand_over(history, now) {
-            self.successor(image, history)
+            self.successor(image, history, now)
         } else {
             None
         };
@@ -104,17 +104,29 @@ impl Leader {
     }
 
     /// The next replica after this one that can lead. With the first of the assignment, two brokers would only hand over to each other.
-    fn successor(&self, image: &ClusterImage, history: LeaderHistory) -> Option<BrokerId> {
+    fn successor(&self, image: &ClusterImage, history: LeaderHistory, now: Duration) -> Option<BrokerId> {
         let replicas = &self.committed.replicas;
         let place = replicas.iter().position(|id| *id == self.me.id)?;
         let mut others = replicas.iter().copied().cycle().skip(place + 1).take(replicas.len() - 1);
 
-        let in_sync = others.clone().find(|id| election::may_take_over(image, &self.committed, *id));
-        // A replica in the ELR has all committed records, but may lack hours of the others.
-        if in_sync.is_some() || history.has_unreplicated_writes {
-            return in_sync;
+        let mut in_sync = others.clone().filter(|id| election::may_take_over(image, &self.committed, *id));
+        if history.has_unreplicated_writes {
+            return in_sync.find(|id| !self.lacks_backlog(*id, now) || mutated(Mutation::L15LosesBacklog));
         }
-        others.find(|id| self.eligible.contains(id) && election::accepts_leadership(image, *id))
+
+        let is_eligible =
+            |id: &BrokerId| self.eligible.contains(id) && election::accepts_leadership(image, *id);
+        in_sync.next().or_else(|| others.find(is_eligible))
+    }
+
+    /// Whether a member of the ISR lacks more than what this leader took while it was finding the link broken.
+    fn lacks_backlog(&self, id: BrokerId, now: Duration) -> bool {
+        let Some(follower) = self.follower(id) else { return true };
+        let is_late =
+            |link: &Link| link.is_long_broken(now) && self.waits_for(link.reaction_time(), now).contains(&id);
+        // Since an earlier decision for this follower, no such records were taken.
+        let is_chosen = self.hand_over.is_some_and(|hand_over| hand_over.to == id);
+        follower.log_end < follower.joined_at || (!is_chosen && self.link(follower).is_some_and(is_late))
     }
 
     /// The smallest ISR that an early removal may leave. A leader that remains alone may be the one that is cut off.

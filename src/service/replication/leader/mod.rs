@@ -113,6 +113,8 @@ struct Follower {
     last_fetch: Option<(Duration, Offset)>,
     /// It is in the committed ISR.
     in_isr: bool,
+    /// The leader's log end when it joined the ISR in this epoch. It joins at the high watermark, which may be far below.
+    joined_at: Option<Offset>,
 }
 
 impl Follower {
@@ -238,6 +240,7 @@ impl Leader {
             if in_isr && !follower.in_isr {
                 // A new member has `replica.lag.time.max.ms` from now on to catch up (rule L6).
                 follower.caught_up_at = Some(now);
+                follower.joined_at = follower.log_end.and(Some(self.log_end));
             } else if follower.in_isr && !in_isr {
                 // A former member must fetch again before it can join (rule L5): else a follower that hangs would leave and join
                 // repeatedly.

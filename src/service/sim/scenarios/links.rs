@@ -4,7 +4,7 @@ use super::super::message::ApiError;
 use super::super::node::Loss;
 use super::super::process::{LAG_MAX, LINK_TIMEOUT, TICK};
 use super::super::world::{Event, World};
-use super::{changes_partition, guarded};
+use super::{changes_partition, fetched_by, guarded};
 use crate::types::BrokerId;
 use crate::types::mutation::Mutation;
 
@@ -196,6 +196,27 @@ fn leader_does_not_hand_over_again_if_that_would_lose_records_with_acks_1() {
     leave_broker_1_cut_off_after(&mut world, 1_000);
     assert_eq!((world.leader(), world.isr()), (Some(1), vec![1]));
     world.ends_well();
+}
+
+#[test]
+fn leader_does_not_hand_over_to_a_follower_that_has_just_joined_without_its_backlog() {
+    guarded(&[Mutation::L15LosesBacklog], || {
+        let mut world = cluster(3, 2);
+        world.hold(|event| fetched_by(event, 2).or(fetched_by(event, 3)).is_some());
+        let backlog = world.produce(1, false);
+        // The followers lag, leave the ISR, and join again at the high watermark.
+        for size in [1, 3] {
+            while world.isr().len() != size {
+                assert!(world.now < 5_000, "{:?}", world.record());
+                world.run(1);
+            }
+        }
+
+        world.cut_off(1);
+        world.run(REACTION);
+        world.ends_well();
+        assert!(world.values(2).contains(&backlog));
+    });
 }
 
 #[test]
