@@ -72,6 +72,10 @@ impl Disk {
     /// Makes the device work again, with the data that had reached it. The broker must not run.
     pub fn replace(&self) {
         run(command("umount").arg(&self.mounted_at)).expect("no process uses the disk");
+
+        // A mount namespace that was made meanwhile keeps the failed file system, until its mount point is removed.
+        std::fs::remove_dir(&self.mounted_at).expect("an empty mount point");
+        std::fs::create_dir(&self.mounted_at).expect("a new mount point");
         self.attach().expect("the file system is mounted again");
     }
 }
