@@ -171,7 +171,7 @@ impl Connector {
     async fn until_resolved(&self) -> Result<(), CallError> {
         let endpoint = {
             let state = self.0.state.lock();
-            self.endpoint(&state).filter(|_| state.channel.is_none())
+            if state.channel.is_none() { self.endpoint(&state) } else { None }
         };
         let Some(address) = endpoint.and_then(channel::address) else { return Ok(()) };
         // A later change to another endpoint must not have to wait for a slow name server.

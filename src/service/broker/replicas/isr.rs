@@ -1,5 +1,5 @@
 //! Sends ISR changes of the partitions that this broker leads to etcd in batches, and reports the outcomes to the partitions.
-//! [`Leader`](crate::replication::leader::Leader) decides the changes.
+//! [`Leader`] decides the changes.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,6 @@
 //! What a leader does when links to its followers break: it removes them early (rule L14), or hands over (rule L15).
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -104,6 +105,7 @@ impl Leader {
     }
 
     /// The next replica after this one that can lead. With the first of the assignment, two brokers would only hand over to each other.
+    /// With writes that were not replicated, it is the one that has most of them.
     fn successor(&self, image: &ClusterImage, history: LeaderHistory, now: Duration) -> Option<BrokerId> {
         let replicas = &self.committed.replicas;
         let place = replicas.iter().position(|id| *id == self.me.id)?;
@@ -111,7 +113,10 @@ impl Leader {
 
         let mut in_sync = others.clone().filter(|id| election::may_take_over(image, &self.committed, *id));
         if history.has_unreplicated_writes {
-            return in_sync.find(|id| !self.lacks_backlog(*id, now) || mutated(Mutation::L15LosesBacklog));
+            let candidates =
+                in_sync.filter(|id| !self.lacks_backlog(*id, now) || mutated(Mutation::L15LosesBacklog));
+            return candidates
+                .min_by_key(|id| Reverse(self.follower(*id).and_then(|follower| follower.log_end)));
         }
 
         let is_eligible =
@@ -126,7 +131,17 @@ impl Leader {
             |link: &Link| link.is_long_broken(now) && self.waits_for(link.reaction_time(), now).contains(&id);
         // Since an earlier decision for this follower, no such records were taken.
         let is_chosen = self.hand_over.is_some_and(|hand_over| hand_over.to == id);
-        follower.log_end < follower.joined_at || (!is_chosen && self.link(follower).is_some_and(is_late))
+        self.was_far_behind(follower) || (!is_chosen && self.link(follower).is_some_and(is_late))
+    }
+
+    /// Whether a member of the ISR lacked many records at its last fetch.
+    fn was_far_behind(&self, follower: &Follower) -> bool {
+        // The fetch of a follower that has all records waits for up to half of this time.
+        let lag_max = self.rules.lag_max / 3;
+        let lagged = follower.last_fetch.is_some_and(|(at, leader_end)| {
+            follower.log_end < Some(leader_end) && !follower.is_caught_up(at, lag_max)
+        });
+        lagged || follower.log_end < follower.joined_at
     }
 
     /// The smallest ISR that an early removal may leave. A leader that remains alone may be the one that is cut off.
@@ -168,5 +183,39 @@ impl Leader {
         let is_usable =
             |other: &&Follower| other.in_isr && other.may_join && self.link_state(other) != LinkState::Broken;
         1 + self.followers.iter().filter(is_usable).count() >= self.smallest_early_isr()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::replication::tests::world::{World, at, id, secs};
+
+    /// The leader has taken 100 records with acks=1. Its links break when brokers 2 and 3 have fetched up to `positions` after `seconds`.
+    fn successor_after(seconds: u64, positions: [i64; 2]) -> Option<BrokerId> {
+        let world = World::new(&[1, 2, 3]);
+        let now = secs(seconds);
+        let mut leader = world.leader(1, 2, 100, 0);
+        let mut links = LinkTable::new();
+        for (follower, position) in [2, 3].into_iter().zip(positions) {
+            leader.fetched(world.me(follower), at(position), now).unwrap();
+            links.entry(id(follower)).or_insert_with(|| Link::new(secs(1))).failed(now);
+        }
+
+        let history = LeaderHistory { has_unreplicated_writes: true, ..LeaderHistory::default() };
+        leader.observe_links(&Arc::new(links), history, &world.image, now);
+        leader.hand_over().map(|hand_over| hand_over.to)
+    }
+
+    #[test]
+    fn successor_is_the_follower_with_the_most_records() {
+        assert_eq!(successor_after(1, [50, 90]), Some(id(3)));
+        assert_eq!(successor_after(1, [90, 90]), Some(id(2)));
+    }
+
+    #[test]
+    fn follower_that_has_been_behind_for_long_is_no_successor() {
+        assert_eq!(successor_after(17, [50, 90]), None);
+        assert_eq!(successor_after(17, [50, 100]), Some(id(3)));
     }
 }

@@ -47,7 +47,7 @@ impl Reports {
 
         let text = format!(
             "it leads {} partitions and reaches too few of their replicas, the first is {}: repair its links; or, if the other brokers reach \
-             each other, run `ketcd cluster drain {}`, which gives up the records that only this broker has taken with acks=0 or 1",
+             each other, run `ketcd cluster drain {}`; a drain or a stop gives up the records that only this broker has taken with acks=0 or 1",
             partitions.len(),
             partitions.first()?.name(),
             self.cx.id()
