@@ -10,7 +10,7 @@ use super::dispatch::access::{Access, CLUSTER, ResourceType};
 use super::dispatch::endpoint::{Api, RequestContext, Versions};
 use super::dispatch::wire::{CLUSTER_OPERATIONS, NONE, OPERATIONS_OMITTED, broker_id, endpoint_of, text};
 use crate::broker::admin::leaving::has_left;
-use crate::metadata::image::Endpoint;
+use crate::metadata::image::{ClusterImage, Endpoint};
 use crate::protocol::error::ErrorCode;
 use crate::types::{BrokerId, MaybeFuture};
 
@@ -32,11 +32,7 @@ impl Api for DescribeClusterRequest {
         let mut brokers: Vec<DescribeClusterBroker> =
             live.filter_map(|live| broker(live.id, &live.endpoints, live.rack.as_ref(), listener)).collect();
         if self.include_fenced_brokers {
-            let is_away = |id: &BrokerId| !image.brokers.contains_key(id) && !has_left(&image, *id);
-            let known = image.broker_meta.iter().filter(|(id, _)| is_away(id));
-            let fenced =
-                known.filter_map(|(id, meta)| broker(*id, &meta.endpoints, meta.rack.as_ref(), listener));
-            brokers.extend(fenced.map(|broker| broker.with_is_fenced(true)));
+            brokers.extend(fenced_brokers(&image, listener));
         }
         let operations = if self.include_cluster_authorized_operations {
             access.operations(CLUSTER_OPERATIONS, ResourceType::Cluster, CLUSTER)
@@ -51,6 +47,19 @@ impl Api for DescribeClusterRequest {
             .with_cluster_authorized_operations(operations);
         MaybeFuture::Ready(response.with_brokers(brokers))
     }
+}
+
+fn fenced_brokers(image: &ClusterImage, listener: &str) -> impl Iterator<Item = DescribeClusterBroker> {
+    let is_away = |id: &BrokerId| !image.brokers.contains_key(id) && !has_left(image, *id);
+    let away = image.broker_meta.iter().filter(move |(id, _)| is_away(id));
+    away.filter_map(|(id, meta)| {
+        let fenced = broker(*id, &meta.endpoints, meta.rack.as_ref(), listener)?.with_is_fenced(true);
+        // In the rehearsal of a restore, the original broker may run at that address, with the same ids.
+        if image.is_store_read_only() {
+            return Some(fenced.with_host(text("")).with_port(NONE));
+        }
+        Some(fenced)
+    })
 }
 
 /// Returns a broker with its address for clients of `listener`; `None` if it does not have that listener.

@@ -83,7 +83,7 @@ pub struct ClusterSnapshot {
     pub running: BTreeSet<i32>,
     /// Registered brokers that do not respond.
     pub silent: BTreeSet<i32>,
-    /// Known brokers without a registration, with their last address.
+    /// Known brokers without a registration, with their last address. The host is empty if that is not known.
     pub fenced: BTreeMap<i32, (String, i32)>,
     /// `min.insync.replicas` of topics with replicas that are not in sync.
     pub min_isr: BTreeMap<String, usize>,
@@ -160,10 +160,12 @@ pub async fn collect_snapshot(cluster: &mut Cluster) -> Outcome<ClusterSnapshot>
 async fn query_brokers(cluster: &mut Cluster, before: &[MetadataResponseBroker]) -> Outcome<ClusterSnapshot> {
     let metadata = metadata_with_controller(cluster).await?;
     let mut seen = ClusterSnapshot { metadata, fenced: fenced(cluster).await?, ..ClusterSnapshot::default() };
-    cluster.set_brokers(seen.known_brokers(), before);
+    let mut brokers = seen.known_brokers();
+    brokers.retain(|broker| !broker.host.is_empty());
+    cluster.set_brokers(brokers.clone(), before);
     cluster.find_unreachable().await;
 
-    for id in seen.known_brokers().iter().map(|broker| broker.node_id.0) {
+    for id in brokers.iter().map(|broker| broker.node_id.0) {
         let is_registered = !seen.fenced.contains_key(&id);
         let is_there = is_registered || is_at_last_address(cluster, id).await;
         if is_there && query_broker(cluster, id, &mut seen).await.is_ok() {
