@@ -105,8 +105,10 @@ fn frozen_disk_loses_its_replicas_until_it_thaws_and_the_other_directory_goes_on
         until_health_says(&cluster, &format!("log directory {} does not respond", frozen_path.display()))
             .await;
         for (topic, leader) in [("led-b", 1), ("followed-b", 2), ("only-a", 1)] {
+            // Broker 1 did not respond for a lease, so another leader may have removed it for a moment.
+            cluster.until(topic, "all replicas are in sync", View::is_in_sync).await;
             let view = cluster.view(topic).await;
-            assert!(view.is_in_sync() && view.partitions[&0].leader == leader, "{topic}: {view:?}");
+            assert_eq!(view.partitions[&0].leader, leader, "{topic}: {view:?}");
         }
         let refused = write_in_transaction(&cluster.brokers[&1].bootstrap(), "led-a").await;
         assert_eq!(refused, KAFKA_STORAGE_ERROR, "it does not wait for the log");

@@ -118,7 +118,8 @@ type SentChange = (Arc<Partition>, Option<LeaderEpoch>, PartitionChange);
 fn take_changes(cx: &BrokerContext, partitions: &[Arc<Partition>]) -> Vec<SentChange> {
     let image = cx.image();
     let me = cx.replica_entry();
-    let links = cx.links.table();
+    // A blocked thread looks like broken links to the followers, but it is replaced after the same time (rule B5).
+    let links = if cx.log_dirs.may_have_blocked_threads() { Arc::default() } else { cx.links.table() };
     let take = |partition: &Arc<Partition>| {
         if cx.links.has_early_reactions() {
             partition.observe_links(&links, &image);

@@ -255,6 +255,11 @@ impl LogDirs {
         self.shared.log_dirs.iter().filter(is_offline).map(|log_dir| log_dir.directory_id).collect()
     }
 
+    /// Whether a disk has begun to hang, so that requests for the other directories may have waited too.
+    pub fn may_have_blocked_threads(&self) -> bool {
+        self.shared.log_dirs.iter().any(|log_dir| log_dir.responsiveness.may_have_blocked_threads())
+    }
+
     /// Sets the paths of the directories that get no new logs; `*` alone means all (`cordoned.log.dirs`, KIP-1066).
     pub fn cordon(&self, directories: &[String]) {
         let all = directories == ["*"];

@@ -41,6 +41,7 @@ impl Hang {
 pub(in crate::log) struct Responsiveness {
     is_slow: AtomicBool,
     is_near_limit: AtomicBool,
+    may_have_blocked_threads: AtomicBool,
     hang: Mutex<Option<Hang>>,
 }
 
@@ -53,6 +54,11 @@ impl Responsiveness {
     /// Whether a call has been pending for so long that the directory is about to go offline.
     pub fn is_near_limit(&self) -> bool {
         self.is_near_limit.load(Ordering::Relaxed)
+    }
+
+    /// Whether threads are about to be replaced because they wait for the disk, or have just been.
+    pub fn may_have_blocked_threads(&self) -> bool {
+        self.may_have_blocked_threads.load(Ordering::Relaxed)
     }
 
     pub fn hang(&self) -> Option<Hang> {
@@ -113,6 +119,7 @@ pub(in crate::log) fn begins_to_hang(log_dir: &LogDir, detector: &mut Detector) 
     let is_near_limit = ticks >= detector.limit.saturating_sub(NOTICE_TICKS).max(detector.limit / 2);
     let state = &log_dir.responsiveness;
     state.is_slow.store(ticks >= SLOW_TICKS, Ordering::Relaxed);
+    state.may_have_blocked_threads.store(is_near_limit && ticks / 2 < detector.limit, Ordering::Relaxed);
     let was_near_limit = state.is_near_limit.swap(is_near_limit, Ordering::Relaxed);
     let before = std::mem::replace(&mut *state.hang.lock(), hang);
     if before.is_some() != hang.is_some() || was_near_limit != is_near_limit {
