@@ -178,7 +178,7 @@ impl Leader {
         self.has_joining_position(follower).then_some(registered)
     }
 
-    /// Whether the follower has caught up (conditions 1 to 3 of rule L5): its position is known in this epoch, and is neither below the
+    /// Whether the follower has caught up (rule L5): its position is known in this epoch, and is neither below the
     /// high watermark nor below the start of the epoch. Before that start the high watermark may be stale.
     fn has_joining_position(&self, follower: &Follower) -> bool {
         let log_end = match follower.log_end {
@@ -188,6 +188,7 @@ impl Leader {
         };
         (log_end >= self.high_watermark || mutated(Mutation::L5BelowHighWatermark))
             && (log_end >= self.epoch_start || mutated(Mutation::L5BelowEpochStart))
+            && !self.fetches_backlog(follower)
     }
 
     /// Rewrites the record without a change, comparing the same partition epoch as the change with the unknown outcome. Afterwards

@@ -37,6 +37,7 @@ impl Leader {
         now: Duration,
     ) {
         self.links = Some(Arc::clone(links));
+        self.has_unreplicated_writes = history.has_unreplicated_writes;
 
         let is_awaited = |follower: &Follower| follower.in_isr && follower.log_end.is_none();
         self.cut_off_predecessor =
@@ -144,6 +145,12 @@ impl Leader {
         lagged || follower.log_end < follower.joined_at
     }
 
+    /// Whether a follower that has returned still fetches what was written with acks=0 or 1 while the high watermark stood. As a member
+    /// of the ISR it could be elected as the preferred leader, and those records would be lost.
+    pub(super) fn fetches_backlog(&self, follower: &Follower) -> bool {
+        self.has_unreplicated_writes && follower.log_end.is_some_and(|end| end < follower.backlog_end)
+    }
+
     /// The smallest ISR that an early removal may leave. A leader that remains alone may be the one that is cut off.
     fn smallest_early_isr(&self) -> usize {
         if mutated(Mutation::L14BelowTwo) { self.min_isr() } else { self.min_isr().max(2) }
@@ -211,6 +218,22 @@ mod tests {
     fn successor_is_the_follower_with_the_most_records() {
         assert_eq!(successor_after(1, [50, 90]), Some(id(3)));
         assert_eq!(successor_after(1, [90, 90]), Some(id(2)));
+    }
+
+    #[test]
+    fn follower_joins_only_with_the_backlog_that_it_found_at_its_return() {
+        let world = World::with(&[1, 2], |state| state.isr.truncate(1));
+        let mut leader = world.leader(1, 2, 10, 10);
+        let history = LeaderHistory { has_unreplicated_writes: true, ..LeaderHistory::default() };
+        leader.observe_links(&Arc::default(), history, &world.image, secs(0));
+        leader.appended(at(100));
+
+        leader.fetched(world.me(2), at(10), secs(1)).unwrap();
+        assert!(!leader.may_grow(id(2)));
+
+        leader.appended(at(150));
+        leader.fetched(world.me(2), at(100), secs(2)).unwrap();
+        assert!(leader.may_grow(id(2)));
     }
 
     #[test]

@@ -70,6 +70,8 @@ pub struct Leader {
     /// `None` while the early reactions to broken links are off.
     links: Option<Arc<LinkTable>>,
     hand_over: Option<HandOver>,
+    /// See [`LeaderHistory::has_unreplicated_writes`].
+    has_unreplicated_writes: bool,
     /// The last leader handed over because of broken links.
     began_with_hand_over: bool,
     /// That leader, until it fetches or has left the ISR.
@@ -111,6 +113,8 @@ struct Follower {
     caught_up_at: Option<Duration>,
     /// The time of its last fetch, and the leader's log end at that time.
     last_fetch: Option<(Duration, Offset)>,
+    /// The leader's log end at its first fetch after it was away.
+    backlog_end: Offset,
     /// It is in the committed ISR.
     in_isr: bool,
     /// The leader's log end when it joined the ISR in this epoch. It joins at the high watermark, which may be far below.
@@ -150,6 +154,7 @@ impl Leader {
             followers: Vec::with_capacity(committed.replicas.len()),
             links: None,
             hand_over: None,
+            has_unreplicated_writes: false,
             began_with_hand_over: election::cut_off_predecessor(committed).is_some(),
             cut_off_predecessor: election::cut_off_predecessor(committed),
         };
@@ -296,6 +301,9 @@ impl Leader {
             && log_end >= leader_end_then
         {
             follower.caught_up_at = follower.caught_up_at.max(Some(at));
+        }
+        if follower.last_fetch.is_none() {
+            follower.backlog_end = leader_end;
         }
         follower.last_fetch = Some((now, leader_end));
         follower.log_end = Some(log_end);
