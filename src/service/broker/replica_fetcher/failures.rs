@@ -45,6 +45,10 @@ impl Failures {
         self.partitions.remove(&key);
     }
 
+    pub fn failed_partitions(&self) -> Vec<PartitionId> {
+        self.partitions.keys().copied().collect()
+    }
+
     /// The failures that began at least `time` ago. A failed connection counts as one failure for all of its partitions.
     pub fn lasting(&self, time: Duration) -> Vec<Failure> {
         let lasts = |failure: &&Failure| failure.since.elapsed() >= time;

@@ -36,6 +36,8 @@ pub enum Fault {
     /// Its records have a wrong CRC.
     Corrupt,
     Error(ErrorCode),
+    /// Responses leave it out, as after one that the follower has ignored.
+    Omitted,
 }
 
 /// The state behind the socket. It outlives the socket.
@@ -227,6 +229,9 @@ impl Leader {
     ) -> Vec<FetchedPartition> {
         let mut responses = Vec::new();
         for asked in partitions {
+            if self.faults.lock().get(&asked.key.1) == Some(&Fault::Omitted) {
+                continue;
+            }
             let one = self.answer_one(from, asked).await;
             let offsets = Offset::new(one.high_watermark).zip(Offset::new(one.log_start_offset));
             let is_new = !one.error.is_none()

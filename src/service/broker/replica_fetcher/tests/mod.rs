@@ -220,6 +220,25 @@ async fn failing_partition_does_not_delay_others() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn failure_of_an_idle_partition_ends_with_a_response_that_leaves_it_out() {
+    let first = Replica::new(0, 1, &topic_config());
+    let follower = Replica::new(ME, 1, &topic_config());
+    let served = Leader::new(first.partitions.clone());
+    served.faults.lock().insert(0, Fault::Error(ErrorCode::UnknownLeaderEpoch));
+    let socket = served.serve().await;
+    let state = record(0, 1, &[0, ME]);
+    let image = image(&[(0, &socket.address)]);
+    first.take(&image, &state);
+
+    let fetchers = fetchers_with(ReplicationConfig { fetch_wait_max_ms: 10, ..keys() });
+    follow(&fetchers, &follower, &image, &state);
+    eventually("the failure is reported", async || !fetchers.failures(Duration::ZERO).is_empty()).await;
+
+    served.faults.lock().insert(0, Fault::Omitted);
+    eventually("the failure is over", async || fetchers.failures(Duration::ZERO).is_empty()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deleted_partition_leaves_the_session() {
     let config = topic_config();
     let (first, mut follower) = (Replica::new(0, 3, &config), Replica::new(ME, 3, &config));

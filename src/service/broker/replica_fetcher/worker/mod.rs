@@ -455,6 +455,7 @@ impl Worker {
                 self.apply_to_partition((id, partition.index), partition);
             }
         }
+        self.finish_omitted_partitions();
     }
 
     fn apply_to_partition(&mut self, key: PartitionId, response: FetchedPartition) {

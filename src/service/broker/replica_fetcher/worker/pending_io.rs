@@ -49,6 +49,19 @@ impl Worker {
         }
     }
 
+    /// A response has every error, but leaves out a partition with nothing new. For an idle one, that may be the only sign of success.
+    pub(super) fn finish_omitted_partitions(&mut self) {
+        let failed = self.inbox.failures.lock().failed_partitions();
+        for key in failed {
+            if let Some(part) = self.parts.get(&key)
+                && part.state == FetchState::Ready
+                && self.session.asked(key).is_some()
+            {
+                self.finish(key, &part.followed.clone(), Ok(()));
+            }
+        }
+    }
+
     fn failure(&mut self, key: PartitionId, failure: &FetchFailure) {
         let Some(part) = self.parts.get_mut(&key) else { return };
         let role = Some((part.followed.leader, part.followed.epoch));
