@@ -23,6 +23,11 @@ fn default_clients_go_on_while_a_broker_loses_large_packets() {
     assert_passes(Place::Peers(3), Fault::Mtu);
 }
 
+#[test]
+fn default_clients_go_on_while_etcd_sends_but_receives_nothing() {
+    assert_passes(Place::Host(ETCD), Fault::Inbound);
+}
+
 fn assert_passes(place: Place, fault: Fault) {
     scenario::run_in_network(|network| async move {
         // Where ketcd waits for this limit, the test fails: that proves an early reaction without measuring time.

@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep};
 use super::RETRY;
 use crate::metadata::context::EtcdContext;
 use crate::metadata::etcd::client::Connection;
+use crate::metadata::image::apply::{Change, KeyEvent};
 use crate::metadata::keys::Key;
 
 /// How long a watch may deliver nothing new although etcd has newer revisions.
@@ -50,6 +51,20 @@ pub(super) async fn ask_revision(
         Err(error) if error.is_unresponsive() => Err(error.to_string()),
         // The auth token may have expired, which does not end a watch. This read logs in again.
         Err(_) => Ok(connector.read(key.clone()).await.ok().map(|(_, revision)| revision)),
+    }
+}
+
+/// Fails if `events` may be the end of leases in an etcd that still sends, but receives nothing. Nobody could be elected there, so the
+/// brokers keep their roles as in any outage. The next watch delivers the events again.
+pub(super) async fn check_both_directions(context: &EtcdContext, events: &[KeyEvent]) -> Result<(), String> {
+    let has_deletions = events.iter().any(|event| event.change == Change::Delete);
+    if !has_deletions || context.session.check_reachable().is_ok() {
+        return Ok(());
+    }
+
+    match context.connector.read(context.keys.bytes(&Key::Cluster)).await {
+        Err(error) if error.is_unresponsive() => Err(error.to_string()),
+        _ => Ok(()),
     }
 }
 
