@@ -76,6 +76,11 @@ impl Link {
         (self.state() == LinkState::Broken).then_some(self.broken_at)
     }
 
+    /// Whether it is in doubt that large packets pass. A broker that has restarted knows nothing of the failures before.
+    pub fn needs_large_probe(&self) -> bool {
+        self.own == LinkState::Broken || self.responded_at.is_none()
+    }
+
     pub fn has_responded_since(&self, time: Duration) -> bool {
         self.state() != LinkState::Broken && self.responded_at > Some(time)
     }

@@ -73,12 +73,13 @@ impl Prober {
     async fn probe(&mut self, host: &mut HostCheck) -> Result<Option<LinkReport>, String> {
         let cx = Arc::clone(&self.cx);
         let Target { id, address, .. } = self.target.clone();
-        let is_broken = cx.links.to(id).own_state() == LinkState::Broken;
+        let link = cx.links.to(id);
+        let is_broken = link.own_state() == LinkState::Broken;
         let probe = LinkProbe {
             from: cx.id(),
             asks_for_probe: cx.links.take_suspicion(id),
             ended_session: cx.metadata.ended_session(),
-            padding: " ".repeat(if is_broken { PADDING_BYTES } else { 0 }),
+            padding: " ".repeat(if link.needs_large_probe() { PADDING_BYTES } else { 0 }),
         };
 
         self.last_error = None;

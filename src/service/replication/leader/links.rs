@@ -85,9 +85,16 @@ impl Leader {
 
     /// Whether this leader reaches too few replicas for acks=all, although the others would be enough without it.
     pub fn is_cut_off(&self) -> bool {
-        let others = self.followers.iter().filter(|follower| follower.may_join).count();
+        let others =
+            self.followers.iter().filter(|other| other.may_join && !self.is_catching_up(other)).count();
         let reachable = 1 + others - self.broken_links().count();
         reachable < self.min_isr() && others >= self.min_isr()
+    }
+
+    /// Whether a follower is reachable but still copies the log, as in a reassignment. It cannot acknowledge a write for any leader yet.
+    fn is_catching_up(&self, follower: &Follower) -> bool {
+        let is_behind = follower.log_end.is_some_and(|end| end < self.high_watermark);
+        !follower.in_isr && is_behind && self.link_state(follower) != LinkState::Broken
     }
 
     /// Whether the leadership has gone round and come back, because all links are broken. Only another attempt can show that the others
@@ -132,23 +139,14 @@ impl Leader {
             |link: &Link| link.is_long_broken(now) && self.waits_for(link.reaction_time(), now).contains(&id);
         // Since an earlier decision for this follower, no such records were taken.
         let is_chosen = self.hand_over.is_some_and(|hand_over| hand_over.to == id);
-        self.was_far_behind(follower) || (!is_chosen && self.link(follower).is_some_and(is_late))
+        let is_behind = follower.was_far_behind || follower.log_end < follower.joined_at;
+        is_behind || (!is_chosen && self.link(follower).is_some_and(is_late))
     }
 
-    /// Whether a member of the ISR lacked many records at its last fetch.
-    fn was_far_behind(&self, follower: &Follower) -> bool {
-        // The fetch of a follower that has all records waits for up to half of this time.
-        let lag_max = self.rules.lag_max / 3;
-        let lagged = follower.last_fetch.is_some_and(|(at, leader_end)| {
-            follower.log_end < Some(leader_end) && !follower.is_caught_up(at, lag_max)
-        });
-        lagged || follower.log_end < follower.joined_at
-    }
-
-    /// Whether a follower that has returned still fetches what was written with acks=0 or 1 while the high watermark stood. As a member
-    /// of the ISR it could be elected as the preferred leader, and those records would be lost.
+    /// Whether a follower that has returned still fetches what was written with acks=0 or 1 in the meantime.
     pub(super) fn fetches_backlog(&self, follower: &Follower) -> bool {
-        self.has_unreplicated_writes && follower.log_end.is_some_and(|end| end < follower.backlog_end)
+        let is_behind = follower.log_end.is_some_and(|end| end < follower.backlog.end);
+        self.has_unreplicated_writes && is_behind && !mutated(Mutation::L15LosesBacklog)
     }
 
     /// The smallest ISR that an early removal may leave. A leader that remains alone may be the one that is cut off.
@@ -203,9 +201,16 @@ mod tests {
         let world = World::new(&[1, 2, 3]);
         let now = secs(seconds);
         let mut leader = world.leader(1, 2, 100, 0);
-        let mut links = LinkTable::new();
         for (follower, position) in [2, 3].into_iter().zip(positions) {
             leader.fetched(world.me(follower), at(position), now).unwrap();
+        }
+        successor_when_cut_off(&world, &mut leader, now)
+    }
+
+    /// The links to brokers 2 and 3 break, and the leader has taken writes with acks=1.
+    fn successor_when_cut_off(world: &World, leader: &mut Leader, now: Duration) -> Option<BrokerId> {
+        let mut links = LinkTable::new();
+        for follower in [2, 3] {
             links.entry(id(follower)).or_insert_with(|| Link::new(secs(1))).failed(now);
         }
 
@@ -221,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn follower_joins_only_with_the_backlog_that_it_found_at_its_return() {
+    fn follower_with_a_backlog_joins_when_it_no_longer_gets_closer() {
         let world = World::with(&[1, 2], |state| state.isr.truncate(1));
         let mut leader = world.leader(1, 2, 10, 10);
         let history = LeaderHistory { has_unreplicated_writes: true, ..LeaderHistory::default() };
@@ -233,7 +238,33 @@ mod tests {
 
         leader.appended(at(150));
         leader.fetched(world.me(2), at(100), secs(2)).unwrap();
+        assert!(!leader.may_grow(id(2)));
+
+        leader.appended(at(200));
+        leader.fetched(world.me(2), at(150), secs(3)).unwrap();
         assert!(leader.may_grow(id(2)));
+    }
+
+    #[test]
+    fn follower_that_repeats_a_fetch_for_a_long_lease_is_a_successor() {
+        let world = World::new(&[1, 2, 3]);
+        let mut leader = world.leader(1, 2, 10, 10);
+        leader.fetched(world.me(2), at(10), secs(0)).unwrap();
+        leader.appended(at(100));
+        leader.fetched(world.me(2), at(10), secs(15)).unwrap();
+
+        assert_eq!(successor_when_cut_off(&world, &mut leader, secs(15)), Some(id(2)));
+    }
+
+    #[test]
+    fn leader_hands_over_if_it_reaches_only_a_replica_that_still_copies_the_log() {
+        let world = World::with(&[1, 2, 3, 4], |state| state.isr.truncate(3));
+        let mut leader = world.leader(1, 2, 100, 100);
+        leader.fetched(world.me(4), at(10), secs(0)).unwrap();
+        assert_eq!(successor_when_cut_off(&world, &mut leader, secs(1)), Some(id(2)));
+
+        leader.fetched(world.me(4), at(100), secs(1)).unwrap();
+        assert_eq!(successor_when_cut_off(&world, &mut leader, secs(1)), None);
     }
 
     #[test]

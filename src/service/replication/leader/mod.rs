@@ -4,6 +4,7 @@
 //! ISR. It passes only fetches of this leader epoch whose log does not diverge (rules L3, L10). Times are readings of the caller's
 //! clock ([`Clock::elapsed`](crate::types::Clock::elapsed)). There is one value per led partition and leader epoch.
 
+mod backlog;
 mod isr;
 mod links;
 #[cfg(test)]
@@ -12,6 +13,7 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
+use self::backlog::Backlog;
 pub use self::links::{HandOver, LeaderHistory};
 use super::links::LinkTable;
 use super::replica_selector::ReplicaView;
@@ -113,8 +115,9 @@ struct Follower {
     caught_up_at: Option<Duration>,
     /// The time of its last fetch, and the leader's log end at that time.
     last_fetch: Option<(Duration, Offset)>,
-    /// The leader's log end at its first fetch after it was away.
-    backlog_end: Offset,
+    /// It was far behind when it last received records. Later fetches from the same position show the link, not the follower.
+    was_far_behind: bool,
+    backlog: Backlog,
     /// It is in the committed ISR.
     in_isr: bool,
     /// The leader's log end when it joined the ISR in this epoch. It joins at the high watermark, which may be far below.
@@ -285,6 +288,8 @@ impl Leader {
         now: Duration,
     ) -> Result<bool, FollowerFetchError> {
         let leader_end = self.log_end;
+        // The fetch of a follower that has all records waits for up to half of this time.
+        let far_behind = self.rules.lag_max / 3;
         let follower = self.follower_mut(from.id).ok_or(FollowerFetchError::NotAReplica)?;
         if !mutated(Mutation::L3NoReplicaEpoch) {
             match follower.registered {
@@ -302,9 +307,14 @@ impl Leader {
         {
             follower.caught_up_at = follower.caught_up_at.max(Some(at));
         }
-        if follower.last_fetch.is_none() {
-            follower.backlog_end = leader_end;
+
+        if follower.log_end < Some(log_end) || log_end >= leader_end {
+            follower.was_far_behind = !follower.is_caught_up(now, far_behind);
         }
+        follower.backlog = match follower.last_fetch {
+            Some(_) => follower.backlog.after_fetch(log_end, leader_end),
+            None => Backlog::between(log_end, leader_end),
+        };
         follower.last_fetch = Some((now, leader_end));
         follower.log_end = Some(log_end);
         Ok(true)

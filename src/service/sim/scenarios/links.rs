@@ -199,15 +199,14 @@ fn leader_does_not_hand_over_again_if_that_would_lose_records_with_acks_1() {
 }
 
 #[test]
-fn leader_does_not_hand_over_to_a_follower_that_has_just_joined_without_its_backlog() {
+fn follower_without_the_backlog_does_not_become_the_successor() {
     guarded(&[Mutation::L15LosesBacklog], || {
         let mut world = cluster(3, 2);
         world.hold(|event| fetched_by(event, 2).or(fetched_by(event, 3)).is_some());
         let backlog = world.produce(1, false);
-        // The followers lag, leave the ISR, and join again at the high watermark.
+        // The followers lag and leave the ISR. They go on to fetch at the high watermark, but must not join there.
         for size in [1, 3] {
-            while world.isr().len() != size {
-                assert!(world.now < 5_000, "{:?}", world.record());
+            while world.isr().len() != size && world.now < 5_000 {
                 world.run(1);
             }
         }
