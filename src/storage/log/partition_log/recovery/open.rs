@@ -291,6 +291,10 @@ fn recover_segments(
             found.stopped_by.is_none()
                 && (found.end.offset == next || (gaps && is_whole && found.end.offset < next))
         });
+        if !continues && next_base.is_some_and(|next| next <= log.log_start_offset().get()) {
+            *listing = remove_deleted_segments(log, bases.iter().take(at + 1))?;
+            return recover_segments(log, listing, accepts_damage, has_readers);
+        }
         if !continues && !accepts_damage {
             let later = bases.get(at + 1..).unwrap_or_default();
             log.check_damage(&map, base, &found, later)??;
@@ -336,6 +340,19 @@ fn recover_segments(
         return Ok(Opened { writer, segments });
     }
     Err(Unusable::Closed.into())
+}
+
+/// Removes segments before the start offset, and lists the others. Such files stay if their deletion fails, and a gap after them is not the
+/// end of the log.
+fn remove_deleted_segments<'b>(
+    log: &Log,
+    bases: impl Iterator<Item = &'b i64>,
+) -> Result<Listing, FileError> {
+    for base in bases {
+        info!(partition = %log.partition(), segment = base, "a segment before the start offset is removed");
+        remove_segment(log, *base)?;
+    }
+    Ok(Listing::read(&log.log_dir().volume, &log.directory())?.ok_or(Unusable::Closed)?)
 }
 
 /// The size of a segment's file, which has 32 bits.

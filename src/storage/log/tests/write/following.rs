@@ -138,6 +138,28 @@ fn empty_log_accepts_batch_that_begins_before_log_start() {
 }
 
 #[test]
+fn segment_whose_deletion_failed_does_not_end_the_log_after_a_crash() {
+    for is_synced in [false, true] {
+        let mut fixture = Fixture::new();
+        let log = fixture.log(config());
+        follow(&log, 0, &[b"old"]);
+        let path = log.log_dir().path().join(format!("{}/{:020}.log", log.directory(), 0));
+        let old_segment = std::fs::read(&path).unwrap();
+
+        log.restart_at(at(12)).wait_blocking().unwrap();
+        std::fs::write(&path, old_segment).unwrap();
+        follow(&log, 12, &[b"a", b"b"]);
+        if is_synced {
+            log.flush().wait_blocking().unwrap();
+        }
+        drop(log);
+        fixture.crash();
+
+        assert_eq!(offsets(&reopened(&mut fixture, config())), [12, 13]);
+    }
+}
+
+#[test]
 fn restart_at_another_offset_removes_all_records_and_state() {
     for to in [0, 5, 39, 40, 1000] {
         let mut fixture = Fixture::new();
