@@ -54,8 +54,8 @@ pub(super) async fn ask_revision(
     }
 }
 
-/// Fails if `events` may be the end of leases in an etcd that still sends, but receives nothing. Nobody could be elected there, so the
-/// brokers keep their roles as in any outage. The next watch delivers the events again.
+/// Fails if `events` delete keys while etcd responds to no request. An etcd that receives no packets expires all leases, and still sends
+/// those deletions. No broker could win an election, so this one keeps its roles as in any outage. The next watch delivers the events again.
 pub(super) async fn check_both_directions(context: &EtcdContext, events: &[KeyEvent]) -> Result<(), String> {
     let has_deletions = events.iter().any(|event| event.change == Change::Delete);
     if !has_deletions || context.session.check_reachable().is_ok() {
