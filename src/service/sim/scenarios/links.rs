@@ -205,10 +205,12 @@ fn follower_without_the_backlog_does_not_become_the_successor() {
         world.hold(|event| fetched_by(event, 2).or(fetched_by(event, 3)).is_some());
         let backlog = world.produce(1, false);
         // The followers lag and leave the ISR. They go on to fetch at the high watermark, but must not join there.
-        for size in [1, 3] {
-            while world.isr().len() != size && world.now < 5_000 {
-                world.run(1);
-            }
+        while world.isr().len() > 1 {
+            assert!(world.now < 5_000, "the followers stay in the ISR");
+            world.run(1);
+        }
+        while world.isr().len() < 3 && world.now < 5_000 {
+            world.run(1);
         }
 
         world.cut_off(1);

@@ -57,6 +57,24 @@ fn retention_by_time_deletes_old_segments_including_active_one() {
 }
 
 #[test]
+fn segment_whose_deletion_failed_is_deleted_by_the_next_check() {
+    let fixture = Fixture::new();
+    let log = fixture.log(TopicConfig { segment_bytes: 1000, retention_ms: Some(10_000), ..config() });
+    for i in 0..10 {
+        append_ok(&log, batch(NOW + i * 1000, &[&[0; 300]]));
+    }
+    log.update_high_watermark(at(10));
+
+    let obstacle = fixture.file("00000000000000000000.log.deleted");
+    std::fs::create_dir(&obstacle).unwrap();
+    log.apply_retention(NOW + 15_000).wait_blocking().unwrap_err();
+
+    std::fs::remove_dir(&obstacle).unwrap();
+    assert_eq!(log.apply_retention(NOW + 15_000).wait_blocking().unwrap(), 2);
+    assert!(!fixture.file("00000000000000000000.log").exists());
+}
+
+#[test]
 fn retention_by_size_keeps_at_least_configured_size() {
     let fixture = Fixture::new();
     let log = fixture.log(TopicConfig { segment_bytes: 1000, retention_bytes: Some(1500), ..config() });

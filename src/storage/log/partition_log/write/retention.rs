@@ -131,10 +131,13 @@ impl Log {
         self.set_log_start(start);
         self.set_segments(Some(kept.to_vec()));
         self.change_epochs(|epochs| epochs.truncate_from_start(self.log_start_offset().get()));
-        for segment in deleted {
+        for (at, segment) in deleted.iter().enumerate() {
+            if let Err(error) = remove_segment(self, segment.base_offset()) {
+                // The next check begins with this segment. A file left before a gap would look like the end of the log after a crash.
+                self.set_segments(Some(segments.iter().skip(at).cloned().collect()));
+                return Err(self.log_dir().write_error("deletion of a segment", error));
+            }
             self.size_bytes.fetch_sub(u64::from(segment.size_bytes()), Ordering::Relaxed);
-            remove_segment(self, segment.base_offset())
-                .map_err(|error| self.log_dir().write_error("deletion of a segment", error))?;
         }
         info!(partition = %self.partition(), segments = deleted.len(), start, "segments deleted");
         rolled.map(|()| deleted.len())

@@ -143,7 +143,7 @@ fn segment_whose_deletion_failed_does_not_end_the_log_after_a_crash() {
         let mut fixture = Fixture::new();
         let log = fixture.log(config());
         follow(&log, 0, &[b"old"]);
-        let path = log.log_dir().path().join(format!("{}/{:020}.log", log.directory(), 0));
+        let path = fixture.file("00000000000000000000.log");
         let old_segment = std::fs::read(&path).unwrap();
 
         log.restart_at(at(12)).wait_blocking().unwrap();
