@@ -132,7 +132,9 @@ fn options(help: &str) -> Vec<String> {
             );
         }
     }
-    found.extend(help.split("[env:").skip(1).map(|rest| rest.split('=').next().unwrap().trim().to_owned()));
+    found.extend(
+        help.split("[env:").skip(1).map(|rest| rest.split(['=', ']']).next().unwrap().trim().to_owned()),
+    );
     found
 }
 
