@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use jiff::Timestamp;
 
 use super::bucket::{Contents, CopiedRecords};
-use super::print_list;
+use super::plan::print_list;
 use crate::broker::admin::topics::is_internal;
 use crate::cli::prelude::*;
 use crate::metadata::image::{ClusterImage, ConfigEntity, TopicImage};
