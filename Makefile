@@ -76,6 +76,7 @@ cluster: build-needs etcd ## Test three brokers and an etcd that are killed, pau
 	@$(SETUP)/java.sh
 	@$(SETUP)/go.sh
 	@$(SETUP)/s3.sh
+	@$(SETUP)/faketime.sh
 	@$(TEST) cluster
 
 tiered: build-needs etcd ## Test tiered storage with an S3 server that is slow, away or wrong
@@ -149,8 +150,9 @@ bank: ## Test 1,000,000 records in transactions with fewer random faults than `m
 	KETCD_CHAOS_FLIPS=$${KETCD_CHAOS_FLIPS:-4} KETCD_CHAOS_DISKS=$${KETCD_CHAOS_DISKS:-2} KETCD_CHAOS_STORE=$${KETCD_CHAOS_STORE:-0} \
 	KETCD_CHAOS_NAMES=$${KETCD_CHAOS_NAMES:-1} KETCD_CHAOS_RECORDS=$${KETCD_CHAOS_RECORDS:-100000} $(MAKE) chaos
 
-operators: build-needs etcd ## Test HISTORIES=n (200) histories of a random operator who restores backups; KETCD_SEED repeats a run
+operators: build-needs etcd ## Test HISTORIES=n (200) histories of a random operator who meets accidents and restores backups; KETCD_SEED repeats a run
 	@$(SETUP)/s3.sh
+	@$(SETUP)/faketime.sh
 	@$(NEW_SEED); \
 	KETCD_HISTORIES=$${HISTORIES:-200} $(CARGO) test --locked --test system -- operators::
 
@@ -229,7 +231,7 @@ bench-instructions: build-needs ## Count the broker's instructions for a request
 ## Set-up and help
 
 peers: ## Install the clients and servers that the tests use
-	@for peer in kcat strace python node browser java kafka apicurio go deploy s3; do $(SETUP)/$$peer.sh || exit 1; done
+	@for peer in kcat strace faketime python node browser java kafka apicurio go deploy s3; do $(SETUP)/$$peer.sh || exit 1; done
 
 etcd:
 	@[ ! -x $(SETUP)/etcd.sh ] || $(SETUP)/etcd.sh || echo "setup: tests that need a missing etcd version will be skipped"

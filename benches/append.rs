@@ -86,7 +86,10 @@ impl Bench {
                     }
                     spent += self.clock.elapsed() - start;
                     left -= count;
-                    self.dirs.delete_log(&log).wait_blocking().unwrap();
+                    self.dirs
+                        .delete_log(&log, ketcd::log::RemovalReason::Unused, None)
+                        .wait_blocking()
+                        .unwrap();
                     drop(log);
                     if self.partition % 16 == 0 {
                         self.dirs.housekeep();

@@ -224,7 +224,7 @@ fn notes_warn_of_outside_listeners_without_tls_and_authentication() {
 /// `helm upgrade --reuse-values` renders the templates with the values.yaml of the installed chart.
 #[test]
 fn values_of_released_charts_give_the_same_objects_as_the_present_ones() {
-    for release in ["ae672df", "b74b40ae", "e42de8de"] {
+    for release in harness::RELEASED_CHARTS {
         let copy = harness::directory();
         assert!(Command::new("cp").arg("-rT").arg(CHART).arg(copy.path()).status().unwrap().success());
         std::fs::copy(

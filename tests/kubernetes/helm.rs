@@ -53,7 +53,7 @@ async fn mistakes_leave_etcd_alone_and_have_a_way_back() {
 /// The image with the tag of these charts has the present program: `make upgrades` has the earlier ones.
 #[test]
 fn released_charts_are_upgraded_with_their_values() {
-    for release in ["ae672df", "b74b40ae"] {
+    for release in harness::RELEASED_CHARTS {
         let (cluster, folder) = (Cluster::empty(&format!("from-{release}"), 3), directory());
         let folder = folder.path().display();
         run("sh", &["-c", &format!("git archive {release} deploy/helm | tar -x -C {folder}")]);

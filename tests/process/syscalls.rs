@@ -106,7 +106,7 @@ async fn workload(node: &Broker) {
         let (code, text) = ketcd(&whole);
         assert_eq!(code, 0, "{whole:?}: {text}");
     }
-    node.wait_for_line(0, "segments deleted");
+    node.wait_for_line(0, "records are removed");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

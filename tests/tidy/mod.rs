@@ -86,6 +86,19 @@ const ACCESS_RULES: &[AccessRule] = &[
         owners: &["types/task.rs"],
         instead: "use types::task, with which tokio's code is compiled once",
     },
+    AccessRule {
+        names: &["remove_file", "remove_directory", "keep_start", "set_size", "write_zeros"],
+        owners: &[
+            "sys/",
+            "log/log_dir/gate.rs",
+            // Sizes the file of the active segment, after its records.
+            "log/segment/extension.rs",
+            // These remove only what `ketcd adopt` and `ketcd export-kraft` have written.
+            "log/dirs/start.rs",
+            "cli/adopt/",
+        ],
+        instead: "records are removed only through log_dir::gate (rule S14)",
+    },
     AccessRule { names: &["reqwest"], owners: &["security/http.rs"], instead: "use security::http" },
     AccessRule { names: &["memmap2"], owners: &["sys/"], instead: "map through sys" },
     AccessRule {

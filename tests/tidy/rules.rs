@@ -29,6 +29,8 @@ const TESTS: &[(&str, &str)] = &[
     ("S8", "gap_repetition_and_flipped_bit_are_errors"),
     ("S12", "full_disk_rejects_writes_and_serves_reads_until_space_is_free"),
     ("S13", "files_and_maps_bound_the_open_logs"),
+    ("S15", "one_clock_of_three_never_counts"),
+    ("S16", "retention_waits_until_its_settings_are_confirmed"),
     ("X2", "announced_frame_length_reserves_no_memory"),
     ("X3", "exhausted_memory_budget_stops_reads_until_memory_is_free"),
     ("X4", "bombs_stop_at_the_bound"),

@@ -101,7 +101,7 @@ fn write(stop: Stop) -> Files {
     for offset in 0..END {
         if offset == UNSYNCED {
             log.update_high_watermark(at(offset));
-            log.delete_records_before(at(START)).wait_blocking().unwrap();
+            log.delete_records_before(at(START), "a test").wait_blocking().unwrap();
             log.flush().wait_blocking().unwrap();
             dirs.housekeep();
         }

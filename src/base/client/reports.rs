@@ -28,6 +28,11 @@ pub const RESTORED_LOGS_ENTRY: &str = "ketcd.restored.report";
 pub const RESTORED_REPLICAS_ENTRY: &str = "ketcd.restored";
 /// Followed by a [`LinkProbe`], the entry with a [`LinkReport`]. Earlier versions lack this entry.
 pub const LINK_ENTRY: &str = "ketcd.link.";
+/// Followed by an array of topic ids with partition indexes, the entry with a [`RestoredLog`] for each of them that can be compared now.
+/// Earlier versions lack this entry.
+pub const LOGS_ENTRY: &str = "ketcd.logs.";
+/// Followed by the name of a partition, the entry with an array of its [`RemovalReport`]s. Earlier versions lack this entry.
+pub const REMOVALS_ENTRY: &str = "ketcd.removals.";
 /// The entry of a topic with an array of the tiers of the partitions that the broker leads. Earlier versions lack this entry.
 pub const TIERS_ENTRY: &str = "ketcd.tiers";
 /// Followed by a partition index, the entry of a topic that says why the partition has its leader.
@@ -58,6 +63,8 @@ enumeration! {
         BrokersUnreachable => "brokers_unreachable",
         /// This broker reaches too few replicas of partitions that it leads, and does not hand them over by itself.
         LeaderCutOff => "leader_cut_off",
+        /// Elections wait until registered replicas say how complete their logs are.
+        LogsNotCompared => "logs_not_compared",
         /// Logs cannot be opened although their directories work.
         LogsNotOpened => "logs_not_opened",
         /// etcd does not respond.
@@ -74,6 +81,8 @@ enumeration! {
         Fenced => "fenced",
         /// Replicas have newer leader epochs than etcd, which was restored from a backup.
         EtcdRolledBack => "etcd_rolled_back",
+        /// This broker follows an etcd that another broker refuses, because that one has seen later changes.
+        EtcdRefusedByOther => "etcd_refused_by_other",
         /// Restored values that would delete records or open access wait for an operator.
         RestoredValuesHeld => "restored_values_held",
         /// This broker runs with `etcd.accept.rollback`: it would also accept an etcd that lost everything.
@@ -149,6 +158,10 @@ enumeration! {
         ReplicasShareRack => "replicas_share_rack",
         /// Replicas of a partition share a node although another node has fewer. Only the controller reports it.
         ReplicasShareNode => "replicas_share_node",
+        /// Records that the winner of an election lacked are kept as strays.
+        RecordsSetAside => "records_set_aside",
+        /// The clock of this broker differs from those of the others.
+        ClockDiffers => "clock_differs",
         /// `etcd.dedicated` is set, and etcd does not let this broker compact its history.
         EtcdCompactionRefused => "etcd_compaction_refused",
         /// etcd does not show this broker its status.
@@ -231,6 +244,9 @@ pub struct LinkReport {
     pub is_sender_registered: bool,
     /// Whether its own session and its link to etcd are in order.
     pub has_etcd: bool,
+    /// Its wall clock.
+    #[serde(default)]
+    pub now_ms: Option<Millis>,
 }
 
 /// The two tiers of a partition, as of its leader's last round.
@@ -276,6 +292,9 @@ pub struct StrayLog {
     /// Its topic was deleted, and can be undeleted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_of_deleted_topic: bool,
+    /// When its records were set aside because the winner of an election lacked them. Only such a stray expires.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub set_aside_ms: Option<Millis>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -372,6 +391,25 @@ pub struct PartitionReport {
     pub recovering: bool,
     pub replicas: Vec<ReplicaReport>,
     pub audit: Vec<AuditEntry>,
+    /// The leader epoch of the last election whose winner may have lacked acknowledged records.
+    #[serde(default)]
+    pub unclean_epoch: Option<i32>,
+    /// The newest first. Only brokers know them.
+    #[serde(default)]
+    pub removals: Vec<RemovalReport>,
+}
+
+/// The last removal of a partition's records on one broker for one reason.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct RemovalReport {
+    pub at: String,
+    pub broker: i32,
+    /// As in the metric `ketcd_log_removals_total`.
+    pub reason: String,
+    pub evidence: String,
+    pub start_offset: i64,
+    /// `None`: the end of the log, which is unknown.
+    pub end_offset: Option<i64>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

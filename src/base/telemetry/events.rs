@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::exposition::{Scrape, report};
-use super::labels::{CloseLabel, ElectionLabel};
+use super::labels::{CloseLabel, ElectionLabel, RemovalLabel};
 
 /// The value of a counter or a gauge: the bits of an `f64`.
 #[derive(Debug)]
@@ -112,6 +112,7 @@ metrics! {
 
 static CLOSED: [Metric; CloseLabel::ALL.len()] = [const { Metric::new() }; _];
 static ELECTIONS: [Metric; ElectionLabel::ALL.len()] = [const { Metric::new() }; _];
+static REMOVALS: [Metric; RemovalLabel::ALL.len()] = [const { Metric::new() }; _];
 
 /// Counts a connection that was closed or refused.
 pub fn closed(because: CloseLabel) {
@@ -123,13 +124,22 @@ pub fn elected(won: ElectionLabel) {
     ELECTIONS.get(won as usize).inspect(|metric| metric.count());
 }
 
+/// Counts one removal of records.
+pub fn removed(reason: RemovalLabel) {
+    REMOVALS.get(reason as usize).inspect(|metric| metric.count());
+}
+
 pub(super) fn write(scrape: &mut Scrape<'_>) {
     write_without_labels(scrape);
     let closed =
         CloseLabel::ALL.iter().zip(&CLOSED).map(|(why, count)| ([("reason", why.name())], count.get()));
     let elections =
         ElectionLabel::ALL.iter().zip(&ELECTIONS).map(|(won, count)| ([("won", won.name())], count.get()));
+    let removals =
+        RemovalLabel::ALL.iter().zip(&REMOVALS).map(|(why, count)| ([("reason", why.name())], count.get()));
     report! { scrape =>
+        /// Times that this broker removed records from its disks or from the bucket, by reason
+        counter ketcd_log_removals each removals;
         /// Client connections closed or refused, by reason (connection-close-total)
         counter ketcd_server_connections_closed each closed;
         /// Leader elections that this broker wrote, by kind (kafka.controller:type=ControllerStats,name=ElectionRateAndTimeMs and

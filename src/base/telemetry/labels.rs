@@ -46,3 +46,23 @@ enumeration! {
         LeaderTransfer => "hand_over",
     }
 }
+
+enumeration! {
+    /// Why records were removed from a disk or from the bucket.
+    pub enum RemovalLabel {
+        RetentionTime => "retention_time",
+        RetentionSize => "retention_size",
+        DeleteRecords => "delete_records",
+        LeaderStart => "leader_start",
+        Eviction => "eviction",
+        Compaction => "compaction",
+        Divergence => "divergence",
+        SetAside => "set_aside",
+        IncompleteWrite => "incomplete_write",
+        Damage => "damage",
+        Reassignment => "reassignment",
+        TopicDeleted => "topic_deleted",
+        TierEnded => "tier_ended",
+        StrayExpired => "stray_expired",
+    }
+}

@@ -133,6 +133,15 @@ impl TopicId {
     pub const fn of_strays(self) -> Self {
         Self(Uuid::from_u128(self.0.as_u128() ^ u128::from_be_bytes(*b"copies kept, old")))
     }
+
+    /// The id of this topic's records that end in the epoch `last`, and that the winner of `election` lacked. Replicas that have such records
+    /// of one partition have the same history, so the longest copy contains the others.
+    pub const fn of_set_aside(self, last: LeaderEpoch, election: LeaderEpoch) -> Self {
+        let epochs = (last.get().cast_unsigned() as u128) << 32 | election.get().cast_unsigned() as u128;
+        // An odd factor keeps different epochs apart, and makes their ids look different.
+        let spread = (epochs + 1).wrapping_mul(u128::from_be_bytes(*b"record set aside"));
+        Self(Uuid::from_u128(self.0.as_u128().wrapping_add(spread)))
+    }
 }
 
 impl fmt::Display for TopicId {

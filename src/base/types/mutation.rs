@@ -132,6 +132,8 @@ pub enum Mutation {
     U1UnknownIgnored,
     /// The last known leader is elected although others have all records.
     U1LastKnownFirst,
+    /// The last known leader wins although another log is more complete.
+    U1ShorterLog,
     /// A member that leaves a small ISR does not become eligible.
     U2NoElr,
     /// The ELR is kept when the ISR is large enough again.

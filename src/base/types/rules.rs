@@ -33,7 +33,7 @@
 //! - **E12** A topic is identified by its id. No id and no directory is used again for another topic (KIP-516).
 //! - **E13** After etcd was restored from a backup, it may be behind the state that brokers have seen. A broker that has seen more does not
 //!   register until an operator decides which state counts. Until then and after, the logs decide who leads, not the old ISR, and an election
-//!   begins a much higher epoch.
+//!   begins a much higher epoch. A proven rollback stays refused after a restart.
 //! - **E14** A state of a partition that is older than the one already applied is ignored.
 //! - **E15** A change that etcd has lost is noticed for all kinds of keys alike.
 //! - **E16** A restored value that gives up records or opens access applies only if an operator has seen that. Else the safer one holds.
@@ -77,7 +77,8 @@
 //! - **F1** A follower of a new epoch compares its log with that epoch's leader before it appends. Responses of another epoch are dropped.
 //! - **F2** A follower truncates by epoch, never to its HW: to where its last common epoch ends in either log. If the leader never had the
 //!   epoch, the follower continues with the epoch before it (KIP-101, KIP-279).
-//! - **F3** A follower does not truncate below its HW, unless an unclean election is recorded: that would remove committed records.
+//! - **F3** A follower does not truncate below its HW, unless an unclean election is recorded. Records that may have been acknowledged are set
+//!   aside first: those below its HW, and those from before the last election whose winner may lack them.
 //! - **F4** A truncation reaches the same state after a crash at any point: first producer state and indexes become invalid, then the log
 //!   is truncated, then the epochs.
 //! - **F5** A follower appends the leader's bytes as they are, after it has checked checksums, offsets without gaps, and epochs that do not
@@ -101,9 +102,9 @@
 //! - **B7** A restarted broker ends its old registration only if that contains its own host and boot id. Otherwise it waits for the lease
 //!   to end.
 //!
-//! - **U1** The leader comes from the ISR, else from the ELR. The last known leader is elected only if every entry of both may have lost
-//!   data; a broker that is offline may return with its data, so the election waits. Anything else is an unclean election, which is off
-//!   by default.
+//! - **U1** The leader comes from the ISR, else from the ELR. If every entry of both may have lost data, the last known leader elects the
+//!   registered replica with the most complete log. A broker that is offline may return with its data, so the election waits. Anything else is
+//!   an unclean election, which compares the logs too, and is off by default.
 //! - **U2** A member that leaves an ISR smaller than `min.insync.replicas` stays eligible (ELR) until the ISR is large enough again, or
 //!   until it may have lost data (KIP-966).
 //! - **U3** While the ISR is large enough, every replica that could be elected is in the leader's maximal ISR.
@@ -158,6 +159,10 @@
 //! - **S11** Compaction replaces segments in steps, and the next start can continue after each of them (KAFKA-6264).
 //! - **S12** A nearly full disk refuses records of clients, and can still be read.
 //! - **S13** Open files and memory maps are counted: a partition that would not fit is not created.
+//! - **S14** Records leave a disk or the bucket only through one gate, for a reason whose evidence covers them.
+//! - **S15** Ages are measured by the median of the brokers' clocks, or by the earlier of two. A jump counts only when it has lasted.
+//! - **S16** Retention and compaction remove records only when etcd has just confirmed their settings, and no broker refuses that etcd. Only a
+//!   full disk goes on with the last settings.
 //!
 //! - **R1** Only committed records of decided transactions are copied to the bucket.
 //! - **R2** A local record is evicted only when a confirmed manifest has it.

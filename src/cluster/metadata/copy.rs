@@ -151,6 +151,7 @@ pub async fn write_over(
     cluster.value.raft_lead = present.lead.map(|lead| lead.at_least);
     let mut backup = backup.clone();
     backup.keep_from(&present.image, present.complete_until(present.image.revision));
+    held::keep_names_free(&mut backup, &present.image);
     backup.forget_revisions();
     if purpose != Purpose::Move {
         backup.skip_lost(now);

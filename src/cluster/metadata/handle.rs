@@ -87,6 +87,18 @@ impl Metadata {
         self.0.context.session.is_after_restore()
     }
 
+    /// Whether this broker keeps its image, because etcd does not continue it (rule E13).
+    pub fn refuses_etcd(&self) -> bool {
+        self.0.context.session.is_refused()
+    }
+
+    /// Asks etcd whether another broker has found that it was rolled back.
+    pub async fn is_etcd_refused_by_other(&self) -> Result<bool, MetadataError> {
+        let context = self.0.context.clone();
+        let generation = self.image().restore_generation;
+        Ok(self.run(async move { context.connector.is_refused(&context.keys, generation).await }).await??)
+    }
+
     /// This broker's id.
     #[inline]
     pub fn broker_id(&self) -> BrokerId {

@@ -48,3 +48,4 @@ pub use options::{
     TlsOptions,
 };
 pub use session::{Directories, SessionState};
+pub use state_file::has_refused_rollback;

@@ -1,6 +1,6 @@
 //! The state file of the session: data that is needed before the first request to etcd.
 //!
-//! It contains the lease id for a fast restart, the cluster id and the highest revision seen. It
+//! It contains the lease id for a fast restart, the cluster id, and the highest revision and the last write seen. It
 //! is not synced: a lease is ended only within one boot of the host, where the page cache survives the process, and
 //! with a slightly older revision a rollback is only detected a little later.
 
@@ -14,6 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use super::error::MetadataError;
 use super::image::ClusterImage;
+use super::keys::Position;
+use super::restore::last_write::LastWrite;
 use crate::sys::files::small_file;
 use crate::types::task;
 
@@ -38,12 +40,42 @@ pub struct PersistedSession {
     pub directory_identity: (u64, u64),
     /// Producer ids below this one must not be assigned again.
     pub producer_ids_end: i64,
+    pub last_write: Option<LastWrite>,
+    /// This node has found that etcd lacks changes of this `restore_generation`.
+    pub has_refused_rollback: bool,
 }
 
 impl PersistedSession {
     /// The highest revision that this node has seen in this generation of the metadata.
     pub const fn revision_in(&self, restore_generation: u32) -> i64 {
         if restore_generation > self.restore_generation { 0 } else { self.highest_revision }
+    }
+
+    /// The last write that this node has seen, unless the metadata at `position` has been marked as restored since.
+    pub fn last_write_before(&self, position: Position) -> Option<&LastWrite> {
+        if position.restore() == (self.restore_generation, self.restored_revision) {
+            self.last_write.as_ref()
+        } else {
+            None
+        }
+    }
+
+    /// The refusal of a rollback, unless an operator has begun a later generation.
+    pub fn refusal_in(&self, restore_generation: u32) -> Option<MetadataError> {
+        let lost = "was older than this node, and no operator has decided since".to_owned();
+        (self.has_refused_rollback && restore_generation <= self.restore_generation)
+            .then_some(MetadataError::ChangeRolledBack { lost })
+    }
+
+    /// An image without keys, with the position that this node has reached.
+    pub fn outline(&self) -> ClusterImage {
+        ClusterImage {
+            cluster_id: self.cluster_id.as_deref().unwrap_or_default().into(),
+            restore_generation: self.restore_generation,
+            restored_revision: self.restored_revision,
+            revision: self.highest_revision,
+            ..ClusterImage::default()
+        }
     }
 
     fn add(&mut self, image: &ClusterImage) {
@@ -83,6 +115,11 @@ fn read(path: &Path) -> Result<PersistedSession, String> {
     }
 }
 
+/// Whether the broker with this first log directory refuses etcd after a rollback. False for any other directory.
+pub fn has_refused_rollback(directory: &Path) -> bool {
+    read(&directory.join(FILE_NAME)).is_ok_and(|state| state.has_refused_rollback)
+}
+
 impl StateFile {
     /// Reads the file in `directory`, which is created if missing.
     ///
@@ -105,9 +142,17 @@ impl StateFile {
         self.0.state.lock().clone()
     }
 
-    /// Notes what an image shows. The next update writes it.
-    pub fn note(&self, image: &ClusterImage) {
-        self.0.state.lock().add(image);
+    /// Notes what an image shows, together with another `change`. The next update writes both.
+    pub fn note(&self, image: &ClusterImage, change: impl FnOnce(&mut PersistedSession)) {
+        let mut state = self.0.state.lock();
+        state.add(image);
+        change(&mut state);
+    }
+
+    /// Whether the file has the last write, or is being written.
+    pub fn has_last_write(&self) -> bool {
+        let state = self.state();
+        self.0.written.try_lock().is_none_or(|written| written.last_write == state.last_write)
     }
 
     /// Changes the state and rewrites the file if the state differs. Blocks on the disk: must not run on the session's

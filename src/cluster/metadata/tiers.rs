@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use super::error::MetadataError;
 use super::features::{self, STRAY_LOGS, TIERED_VERSION};
 use super::image::{ClusterImage, ConfigEntity, TopicImage};
-use super::keys::{Key, Keys, Position, Setting};
+use super::keys::{Key, Keys, Position, Setting, ValueError};
 use super::txn::{Guard, GuardedTxn};
 use crate::types::TopicId;
 
@@ -36,20 +36,38 @@ pub fn is_enabled(settings: &Entries) -> bool {
     settings.get(ENABLE).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
 }
 
-fn generation_in(entries: &Entries) -> u32 {
-    entries.get(GENERATION).and_then(|text| text.parse().ok()).unwrap_or(0)
+fn generation_in(entries: &Entries) -> Option<u32> {
+    entries.get(GENERATION)?.parse().ok()
+}
+
+fn last_backup_in(entries: &Entries) -> Option<Position> {
+    serde_json::from_str(entries.get(LAST_BACKUP)?).ok()
+}
+
+/// Fails if an entry cannot be parsed. With a default in its place, brokers would use the wrong folder or an outdated bucket.
+pub(super) fn check_entries(entity: &ConfigEntity, entries: &Entries) -> Result<(), ValueError> {
+    let name = match entity {
+        ConfigEntity::Tier(_) if generation_in(entries).is_none() => GENERATION,
+        ConfigEntity::RemoteStore
+            if entries.contains_key(LAST_BACKUP) && last_backup_in(entries).is_none() =>
+        {
+            LAST_BACKUP
+        }
+        _ => return Ok(()),
+    };
+    Err(ValueError::Malformed { why: format!("its entry {name} is missing or invalid") })
 }
 
 /// Notes in the entries of a tier that the generations before `generation` are empty.
 pub fn note_emptied(entries: &mut Entries, generation: u32, is_topic_gone: bool) {
-    if generation_in(entries) == generation {
+    if generation_in(entries) == Some(generation) {
         entries.retain(|name, _| name != DELETING && !is_topic_gone);
     }
 }
 
 /// Raises [`LAST_BACKUP`] in the entries of the store. If a former controller lowered it, brokers would refuse the bucket until a restore.
 pub fn note_backup(entries: &mut Entries, at: Position) {
-    let noted = entries.get(LAST_BACKUP).and_then(|text| serde_json::from_str(text).ok());
+    let noted = last_backup_in(entries);
     entries.insert(LAST_BACKUP.to_owned(), serde_json::json!(Some(at).max(noted)).to_string());
 }
 
@@ -60,11 +78,16 @@ pub(super) fn end_generation(
     image: &ClusterImage,
     topic: TopicId,
 ) -> GuardedTxn {
-    let (key, next) =
-        (Key::Config(ConfigEntity::Tier(topic)), image.tier_generation(topic).saturating_add(1));
+    let key = Key::Config(ConfigEntity::Tier(topic));
+    if image.unreadable.contains(&key) {
+        // The present generation is unknown, so the objects stay.
+        return txn;
+    }
+
+    let next = image.tier_generation(topic).saturating_add(1);
     let entries = [(GENERATION.to_owned(), next.to_string()), (DELETING.to_owned(), true.to_string())];
     txn.when(Guard::ChangedAt(keys.bytes(&key), image.revision_of(&key).unwrap_or(0)))
-        .set(keys.bytes(&key), Setting::Config(entries.into()).encode())
+        .set(keys.bytes(&key), Setting::Config(entries.into()).encode(&key))
 }
 
 /// Makes `txn`, which enables tiering, depend on the feature levels.
@@ -95,8 +118,9 @@ impl ClusterImage {
         }
     }
 
+    /// 0 for a topic that has never given up a tier. See also [`ClusterImage::is_tier_unknown`].
     pub fn tier_generation(&self, topic: TopicId) -> u32 {
-        self.config(&ConfigEntity::Tier(topic)).map_or(0, |entries| generation_in(entries))
+        self.config(&ConfigEntity::Tier(topic)).and_then(|entries| generation_in(entries)).unwrap_or(0)
     }
 
     /// The topics whose earlier generations may have objects, each with its present one.
@@ -104,7 +128,7 @@ impl ClusterImage {
         let tiers = self.configs.range(ConfigEntity::Tier(TopicId::ZERO)..ConfigEntity::RemoteStore);
         tiers.filter_map(|(entity, entries)| match entity {
             ConfigEntity::Tier(topic) if entries.contains_key(DELETING) => {
-                Some((*topic, generation_in(entries)))
+                Some((*topic, generation_in(entries)?))
             }
             _ => None,
         })
@@ -116,7 +140,7 @@ impl ClusterImage {
 
     /// The last backup that this metadata continues. If the bucket has a later one, etcd and the brokers' copies went back together.
     pub fn last_backup(&self) -> Position {
-        let noted = self.store_entry(LAST_BACKUP).and_then(|text| serde_json::from_str(text).ok());
+        let noted = self.config(&ConfigEntity::RemoteStore).and_then(|entries| last_backup_in(entries));
         // In a restore from the bucket, an operator has chosen among all earlier backups.
         let generation = if self.are_logs_lost() { self.restore_generation } else { 0 };
         let chosen = Position { generation, ..Position::default() };
@@ -165,6 +189,17 @@ impl ClusterImage {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn generation_or_backup_that_cannot_be_parsed_is_an_error() {
+        let is_valid = |entity, name: &str, value: &str| {
+            check_entries(&entity, &[(name.into(), value.into())].into()).is_ok()
+        };
+        assert!(is_valid(ConfigEntity::Tier(TopicId::ZERO), GENERATION, "2"));
+        assert!(!is_valid(ConfigEntity::Tier(TopicId::ZERO), GENERATION, "two"));
+        assert!(!is_valid(ConfigEntity::Tier(TopicId::ZERO), DELETING, "true"));
+        assert!(!is_valid(ConfigEntity::RemoteStore, LAST_BACKUP, "{"));
+    }
 
     #[test]
     fn late_note_of_an_earlier_backup_changes_nothing() {

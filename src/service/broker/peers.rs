@@ -112,7 +112,8 @@ impl Peers {
     }
 }
 
-struct ReadReport<'a>(BrokerId, &'a str);
+/// Reads an entry of a broker's configuration.
+pub(super) struct ReadReport<'a>(pub BrokerId, pub &'a str);
 
 impl BrokerRequest for ReadReport<'_> {
     type Response = Option<String>;

@@ -295,9 +295,6 @@ impl Reconciler {
                         let clock = self.cx.clock.clone();
                         let isr_checks = Arc::clone(&self.broker.replicas.isr_checks);
                         let partition = Partition::new(name, source.id, log, clock, isr_checks);
-                        if self.seen.revision == 0 && self.cx.metadata.is_after_restore() {
-                            partition.note_restore();
-                        }
                         // Whether the replica was assigned here before this process started.
                         let was_here = !state.adding.contains(&me.id) && is_older;
                         let is_given_up = image.are_logs_lost() && image.is_from_backup(source, state);

@@ -74,11 +74,12 @@ impl StrayLogs {
         Arc::new(Self { cx, peers, unused_logs: Mutex::default(), search: tokio::sync::Mutex::default() })
     }
 
-    /// The logs of this broker whose topic is not in etcd.
+    /// The logs of this broker whose topic is not in etcd, and that stay until an operator decides.
     pub fn strays(&self) -> Vec<Stray> {
         let (mut strays, image) = (self.including_deleted(), self.cx.image());
         // A log with the id of a topic in use waits for an election ([`crate::broker::election::after_restore`]). A deletion of that id would delete the topic.
         strays.retain(|stray| stray.topic_id.is_none_or(|id| !image.topics.contains_key(&id)));
+        strays.retain(|stray| stray.set_aside.is_none());
         strays
     }
 
@@ -113,6 +114,7 @@ impl StrayLogs {
                 end_offset: end,
                 is_open,
                 is_of_deleted_topic: is_of_deleted_topic(&image, &stray),
+                set_aside_ms: stray.set_aside.map(|note| note.at_ms),
             })
         };
         let is_of_topic_in_use =

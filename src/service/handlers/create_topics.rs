@@ -125,6 +125,7 @@ fn spec_of(topic: CreatableTopic, who: String, is_one_of_many: bool) -> Result<T
         configs.insert(name, value.as_str().to_owned());
     }
     Ok(TopicSpec {
+        is_automatic: false,
         name: topic.name.as_str().to_owned(),
         partitions: (topic.num_partitions != -1).then_some(topic.num_partitions),
         replication_factor: (topic.replication_factor != -1).then(|| i32::from(topic.replication_factor)),

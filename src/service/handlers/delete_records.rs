@@ -32,7 +32,7 @@ impl AsyncApi for DeleteRecordsRequest {
             let deleted = topic.partitions.iter().map(|asked| async {
                 let result =
                     DeleteRecordsPartitionResult::default().with_partition_index(asked.partition_index);
-                match delete(&context.broker, &access, &topic.name, asked, timeout).await {
+                match delete(&context.broker, &access, &topic.name, asked, timeout, &context.who()).await {
                     Ok(low_watermark) => result.with_low_watermark(low_watermark.get()),
                     Err(error) => result.with_low_watermark(-1).with_error_code(error.code.code()),
                 }
@@ -51,6 +51,7 @@ async fn delete(
     topic: &str,
     asked: &DeleteRecordsPartition,
     timeout: Duration,
+    who: &str,
 ) -> Result<Offset, ApiError> {
     access.topic(Operation::Delete, topic)?;
     let partition = broker.cx.replica(topic, asked.partition_index)?;
@@ -73,10 +74,10 @@ async fn delete(
     })?;
     // ORDER: first the bucket. Otherwise the records would only seem evicted.
     if let Some(tier) = partition.tier_leader()? {
-        let deleted = tokio::time::timeout(timeout, tier.delete_before(before)).await;
+        let deleted = tokio::time::timeout(timeout, tier.delete_before(before, who)).await;
         deleted.map_err(|_| ErrorCode::RequestTimedOut)?.map_err(PartitionError::from)?;
     }
-    log.delete_records_before(before).await?;
+    log.delete_records_before(before, who).await?;
     let low_watermark = partition.deleted_everywhere(before, timeout).await.ok_or_else(|| {
         ApiError::new(ErrorCode::RequestTimedOut, "not all replicas have deleted the records yet")
     })?;

@@ -18,18 +18,21 @@ use super::dispatch::wire::{config_entity, keep_first, text};
 use crate::broker::admin::configs::entries;
 use crate::broker::admin::topics::not_found;
 use crate::broker::controller::rebalance_preview;
+use crate::broker::election::by_logs;
 use crate::broker::errors::ApiError;
 use crate::broker::reports::why;
 use crate::broker::{Broker, links, tiering};
 use crate::client::reports::{
-    DELETED_TOPICS_ENTRY, LINK_ENTRY, NODES_ENTRY, PREVIEW_ENTRY, PROBLEMS_ENTRY, RESTORED_LOGS_ENTRY,
-    RESTORED_REPLICAS_ENTRY, STATUS_ENTRY, STRAYS_ENTRY, TIERS_ENTRY, WARNINGS_ENTRY, WHY_ENTRY,
+    DELETED_TOPICS_ENTRY, LINK_ENTRY, LOGS_ENTRY, NODES_ENTRY, PREVIEW_ENTRY, PROBLEMS_ENTRY, REMOVALS_ENTRY,
+    RESTORED_LOGS_ENTRY, RESTORED_REPLICAS_ENTRY, STATUS_ENTRY, STRAYS_ENTRY, TIERS_ENTRY, WARNINGS_ENTRY,
+    WHY_ENTRY,
 };
 use crate::config::key::Kind;
 use crate::config::{ConfigRow, ConfigSource};
 use crate::metadata::image::ConfigEntity;
 use crate::protocol::error::ErrorCode;
 use crate::resources::owners::stored;
+use crate::types::TopicPartition;
 
 impl AsyncApi for DescribeConfigsRequest {
     const VERSIONS: Versions = 1..=4;
@@ -41,7 +44,7 @@ impl AsyncApi for DescribeConfigsRequest {
         let mut results = Vec::with_capacity(self.resources.len());
         for resource in &self.resources {
             let described = async {
-                if let Some(report) = link_report(&context, &access, resource) {
+                if let Some(report) = report_for_broker(&context, &access, resource) {
                     return Ok(vec![report]);
                 }
                 let rows = rows(&context, &access, resource, &reports)?;
@@ -62,18 +65,31 @@ impl AsyncApi for DescribeConfigsRequest {
     }
 }
 
-/// The response to another broker's probe of its link, if `resource` is one.
-fn link_report(
+/// The response to another broker's question, if `resource` is one: the name of its entry ends with an argument.
+fn report_for_broker(
     context: &RequestContext,
     access: &Access,
     resource: &DescribeConfigsResource,
 ) -> Option<DescribeConfigsResourceResult> {
     let [name] = resource.configuration_keys.as_deref()? else { return None };
-    let probe = serde_json::from_str(name.strip_prefix(LINK_ENTRY)?).ok()?;
+    let mut entries = [LINK_ENTRY, LOGS_ENTRY, REMOVALS_ENTRY].into_iter();
+    let (entry, argument) = entries.find_map(|entry| Some((entry, name.strip_prefix(entry)?)))?;
     access.cluster(Operation::ClusterAction).ok()?;
 
-    let report = serde_json::to_string(&links::respond(&context.broker.cx, &probe)).ok()?;
-    Some(read_only((name.to_string(), report)))
+    let broker = &context.broker;
+    let report = match entry {
+        LINK_ENTRY => {
+            serde_json::to_string(&links::respond(&broker.cx, &serde_json::from_str(argument).ok()?))
+        }
+        LOGS_ENTRY => serde_json::to_string(&by_logs::report(
+            &broker.cx,
+            &serde_json::from_str::<Vec<_>>(argument).ok()?,
+        )),
+        _ => serde_json::to_string(
+            &broker.reports.own_removals(&TopicPartition::from_directory_name(argument)?),
+        ),
+    };
+    Some(read_only((name.to_string(), report.ok()?)))
 }
 
 /// What this broker reports about itself, as far as the request asks for it.
@@ -248,8 +264,10 @@ async fn without_keys(
             let state = topic.partitions.get(index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
             // The rest of the report is also useful while etcd is unavailable.
             let trail = context.broker.cx.metadata.audit_trail().await.unwrap_or_default();
-            let report = serde_json::to_string(&why::report(&image, topic, index, state, &trail));
-            Ok(vec![(key.to_string(), report.unwrap_or_default())])
+            let mut report = why::report(&image, topic, index, state, &trail);
+            report.removals =
+                context.broker.reports.removals(&TopicPartition::new(name, report.partition)).await;
+            Ok(vec![(key.to_string(), serde_json::to_string(&report).unwrap_or_default())])
         }
         (ConfigEntity::Topic(name), None) if is_named(resource, TIERS_ENTRY) => {
             let held = context.broker.cx.partitions.topic(name.as_str());

@@ -38,7 +38,7 @@ impl Api for ListTransactionsRequest {
                 Ok(listed) => listed,
                 Err(code) => return refused(code),
             };
-            let now = broker.cx.clock.now_ms();
+            let now = broker.cx.clock.latest_ms();
             let states: BTreeSet<&str> = self.state_filters.iter().map(|name| name.as_str()).collect();
             let producers: BTreeSet<i64> = self.producer_id_filters.iter().map(|id| id.0).collect();
             let is_long = |started_ms: Millis| now.saturating_sub(started_ms) > self.duration_filter;

@@ -32,6 +32,7 @@ use super::dispatch::wire::{
 use crate::broker::admin::topics::TopicSpec;
 use crate::broker::metadata::response_cache::{CachedMetadata, ResponseKey};
 use crate::metadata::image::{BrokerImage, ClusterImage, TopicImage};
+use crate::metadata::restore::held;
 use crate::migration::kraft_records;
 use crate::protocol::codec::message::FRAME_BYTES;
 use crate::protocol::codec::message::ResponseFields as _;
@@ -104,7 +105,8 @@ async fn create(context: &RequestContext, name: &str) -> Result<(), ErrorCode> {
         let made = context.broker.coordinators.make_internal_topic(coordinator).await;
         return made.map_err(|_| ErrorCode::LeaderNotAvailable);
     }
-    let spec = TopicSpec { name: name.to_owned(), who: context.who(), ..TopicSpec::default() };
+    let spec =
+        TopicSpec { name: name.to_owned(), who: context.who(), is_automatic: true, ..TopicSpec::default() };
     match context.broker.admin.create_topic(spec, false, AUTO_CREATE_TIMEOUT).await {
         Ok(_) => Ok(()),
         // Another client created it meanwhile: a retry finds it.
@@ -143,6 +145,7 @@ impl Query<'_> {
     /// Whether the request creates a topic with this name, if the client may do that.
     fn creates(&self, name: &str) -> bool {
         self.image.topic(name).is_none()
+            && (is_internal(name) || !held::keeps_name_free(self.image, name))
             && self.context.broker.broker_config().auto_create_topics_enable
             && (self.context.version < 4 || self.request.allow_auto_topic_creation)
     }

@@ -68,7 +68,7 @@ impl Node {
         Box::pin(async move {
             let config = Arc::new(config);
             let keys = config.broker();
-            let clock = Clock::system();
+            let clock = Clock::of_broker();
             let security = Arc::new(Security::load(keys).await?);
             let bound = BoundServer::bind(options::server(&config, &security, &clock))?;
             let waits_for = WaitReason::default();

@@ -86,6 +86,7 @@ pub fn log_dirs(config: &Config, node_id: BrokerId, clock: &Clock) -> LogDirsOpt
                 interval_ms: keys.log_scrub_interval_ms,
                 bytes_per_second: keys.log_scrub_bytes_per_second,
             },
+            settings_checks: Some(Arc::default()),
             ..LogOptions::default()
         },
     }
@@ -175,6 +176,7 @@ pub fn registration(keys: &BrokerConfig, listeners: &[BoundListener]) -> BrokerI
         incarnation: random::uuid(),
         boot_id: sys::host::boot_id().unwrap_or_default(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
+        keeps_empty_keys: true,
         ..BrokerImage::default()
     }
 }

@@ -222,8 +222,13 @@ mod tests {
     fn step_after(is_fenced: bool, revision: i64, has_etcd: [bool; 2]) -> SessionStep {
         let mut outage = EtcdOutage::default();
         let mut observe = |has_etcd, now| {
-            let report =
-                LinkReport { state: LinkState::Up, revision: 5, is_sender_registered: true, has_etcd };
+            let report = LinkReport {
+                state: LinkState::Up,
+                revision: 5,
+                is_sender_registered: true,
+                has_etcd,
+                now_ms: None,
+            };
             outage.observe(OutageRound { is_fenced, revision, reports: &[report], session_ttl: secs(9) }, now)
         };
         assert_eq!(observe(has_etcd[0], secs(0)), SessionStep::Keep);

@@ -1,5 +1,6 @@
 //! The follower's decisions: fetch position, truncation offset and high watermark (rules F1 to F8). Pure.
 
+use crate::log::Diverged;
 use crate::types::mutation::{Mutation, mutated};
 use crate::types::{LeaderEpoch, Offset};
 
@@ -70,6 +71,23 @@ pub fn truncation(
     };
     let to = to.min(log.log_end());
     Truncation { to, below_high_watermark: to < high_watermark }
+}
+
+/// Whether the records that the leader of `epoch` lacks may have been acknowledged (rule F3). The first of them was written in `written_in`.
+///
+/// That they are not committed here proves nothing after an unclean election: a follower's high watermark lags, and a power failure lowers it.
+pub fn diverged(
+    written_in: Option<LeaderEpoch>,
+    is_committed: bool,
+    epoch: LeaderEpoch,
+    unclean_epoch: Option<LeaderEpoch>,
+) -> Diverged {
+    match unclean_epoch {
+        Some(election) if written_in < Some(election) => Diverged::MaybeAcknowledged { election },
+        // An earlier version does not record its unclean elections.
+        _ if is_committed => Diverged::MaybeAcknowledged { election: epoch },
+        _ => Diverged::Uncommitted { epoch },
+    }
 }
 
 /// The high watermark of a follower (rule F6).
@@ -158,6 +176,23 @@ mod tests {
     fn respond(leader: &Epochs, offset: i64, epoch: i32) -> Option<(i32, i64)> {
         let from = FetchPosition { offset: at(offset), last_fetched_epoch: Some(LeaderEpoch(epoch)) };
         divergence(leader, from).map(|(epoch, end)| (epoch.get(), end.get()))
+    }
+
+    #[test]
+    fn only_records_from_before_an_unclean_election_or_committed_ones_are_set_aside() {
+        let is_kept = |written_in, is_committed, unclean: Option<i32>| {
+            let records = diverged(
+                Some(LeaderEpoch(written_in)),
+                is_committed,
+                LeaderEpoch(9),
+                unclean.map(LeaderEpoch),
+            );
+            matches!(records, Diverged::MaybeAcknowledged { .. })
+        };
+        assert!(is_kept(4, false, Some(5)));
+        assert!(is_kept(4, true, None));
+        assert!(!is_kept(4, false, None), "an ordinary failover");
+        assert!(!is_kept(5, false, Some(5)), "an ordinary failover after the unclean election");
     }
 
     #[test]

@@ -33,6 +33,9 @@ impl ComparedLog {
     pub const NONE: Self =
         Self { extent: Extent { leader_epoch: LeaderEpoch(-1), end: Offset::ZERO }, may_lead: true };
 
+    /// The log is gone, or cannot be read.
+    pub const OFFLINE: Self = Self { may_lead: false, ..Self::NONE };
+
     pub fn exists(self) -> bool {
         self.extent != Self::NONE.extent
     }
@@ -100,6 +103,7 @@ pub fn elect(at: PartitionRef<'_>, rules: ElectionRules, logs: &ComparedLogs) ->
         }
         value.leader = Some(leader);
         value.leader_epoch = unused(state.leader_epoch, best.leader_epoch);
+        value.unclean_epoch = Some(value.leader_epoch);
         value.isr = vec![leader];
         value.elr = Vec::new();
         value.last_known_leader = None;

@@ -30,8 +30,8 @@ const DETECTION_SEEDS_MAX: u64 = 2_000;
 const FOUND_BY_OPERATORS: [Mutation; 4] =
     [Mutation::E15OnlyEpochs, Mutation::E16NotHeld, Mutation::E17OnlyAssigned, Mutation::E18Deletes];
 
-/// These break no invariant of the checker: they stop clients, or lose records that it does not promise. `scenarios/links.rs` finds them.
-const FOUND_BY_SCENARIOS: [Mutation; 11] = [
+/// These break no invariant of the checker: they stop clients, or lose records that it does not promise. `scenarios` finds them.
+const FOUND_BY_SCENARIOS: [Mutation; 12] = [
     Mutation::L12BeforeImage,
     Mutation::L14BelowTwo,
     Mutation::L14NotResponded,
@@ -43,6 +43,7 @@ const FOUND_BY_SCENARIOS: [Mutation; 11] = [
     Mutation::L16IgnoresEpoch,
     Mutation::L16LeadsIsolated,
     Mutation::L17ResignsWithAll,
+    Mutation::U1ShorterLog,
 ];
 
 /// The seeded bugs that the simulation must find, each with a seed that is known to find it.

@@ -10,7 +10,7 @@
 //! |---|---|
 //! | [`mod@format`], `producers`, `segment` | the names and formats of files; the state of producers and transactions; one segment |
 //! | `background` | the storage threads |
-//! | `log_dir` | one log directory: its identity, health, checkpoints, and the names of the logs in it |
+//! | `log_dir` | one log directory: its identity, health, checkpoints, the names of the logs in it, and the gate through which records are removed |
 //! | `partition_log` | one log: appends, reads, syncs, truncations, retention, recovery |
 //! | `cleaner`, `moves`, [`adopt`] | compaction; moves of a log to another directory while it is in use; logs of a stopped broker |
 //! | `dirs` | all directories and their logs: start, stop, housekeeping, deletion, strays |
@@ -29,6 +29,7 @@ mod log_dir;
 mod moves;
 mod partition_log;
 mod producers;
+mod removal_reason;
 mod segment;
 #[cfg(any(test, feature = "testing"))]
 #[allow(
@@ -47,8 +48,10 @@ pub use cleaner::Cleaned;
 pub use dirs::strays::Stray;
 pub use dirs::{DirectoryInfo, LogDirs};
 pub use error::{AppendError, OpenError, ReadError, RecordRefusal, RefusedRecord, Unusable};
+pub use log_dir::gate::{PastRemoval, Permit};
 pub use log_dir::hang::Hang;
-pub use log_dir::strays::{Extent, MAY_COME_BACK};
+pub use log_dir::settings_check::SettingsChecks;
+pub use log_dir::strays::{Extent, MAY_COME_BACK, SetAsideNote};
 pub use log_dir::{LogDirsOptions, LogOptions, ScrubOptions};
 pub use moves::{FutureLog, MoveError};
 pub use partition_log::Log;
@@ -60,6 +63,8 @@ pub use partition_log::recovery::repair;
 pub use partition_log::recovery::verify::DamagedLog;
 pub use partition_log::tiering::SegmentSummary;
 pub use partition_log::write::append::AppendResult;
+pub use partition_log::write::set_aside::Diverged;
 pub use partition_log::writer::AppendInfo;
 pub use producers::transactions::AbortedTransaction;
 pub use producers::{Batch, ProducerEntry, ProducerState, Producers, snapshot as producer_snapshot};
+pub use removal_reason::{RemovalReason, UNKNOWN_END};

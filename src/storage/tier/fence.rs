@@ -16,6 +16,7 @@ use bytes::Bytes;
 use super::error::{TierError, TierResult};
 use super::manifest::{Manifest, Piece, Term, Version};
 use super::store::Bucket;
+use crate::log::Permit;
 use crate::log::format::leader_epochs::Epochs;
 use crate::types::Offset;
 use crate::types::mutation::{Mutation, mutated};
@@ -111,7 +112,7 @@ impl Fence {
     }
 
     /// Gives up the records before `start`.
-    pub fn trim(&mut self, start: Offset) {
+    pub fn trim(&mut self, _: &Permit, start: Offset) {
         if start <= self.wanted.start {
             return;
         }

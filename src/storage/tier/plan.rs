@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::manifest::{Manifest, Piece};
 use crate::config::TopicConfig;
-use crate::log::SegmentSummary;
+use crate::log::{RemovalReason, SegmentSummary};
 use crate::types::mutation::{Mutation, mutated};
 use crate::types::{LeaderEpoch, Millis, Offset};
 
@@ -56,12 +56,28 @@ impl Extent {
 impl Planner<'_> {
     /// The first offset that `retention.ms` and `retention.bytes` keep, in either tier.
     pub fn retained_from(self) -> Offset {
-        let pieces = self.manifest.pieces.iter().map(Extent::of_piece);
-        let all = pieces.chain(self.local.uncopied.iter().map(Extent::of_segment));
-        let total_bytes = || self.manifest.size_bytes() + self.local.uncopied_bytes();
-        let excess = self.config.retention_bytes.map_or(0, |most| total_bytes().saturating_sub(most));
-        let released = self.released(all, excess, self.config.retention_ms);
+        let excess = self.config.retention_bytes.map_or(0, |most| self.size_bytes().saturating_sub(most));
+        let released = self.released(self.extents(), excess, self.config.retention_ms);
         released.filter(|_| self.config.cleanup_delete).unwrap_or(self.manifest.start)
+    }
+
+    /// The evidence for [`Planner::retained_from`].
+    pub fn retention_reason(self) -> RemovalReason {
+        let start = self.retained_from();
+        let released = self.extents().take_while(|extent| extent.end <= start);
+        let newest = released.filter(|extent| extent.size_bytes > 0).map(|extent| extent.ages_from).max();
+        newest.map_or(RemovalReason::Unused, |newest| {
+            RemovalReason::of_retention(self.config, self.now.saturating_sub(newest), self.size_bytes())
+        })
+    }
+
+    fn extents(self) -> impl Iterator<Item = Extent> {
+        let pieces = self.manifest.pieces.iter().map(Extent::of_piece);
+        pieces.chain(self.local.uncopied.iter().map(Extent::of_segment))
+    }
+
+    fn size_bytes(self) -> u64 {
+        self.manifest.size_bytes() + self.local.uncopied_bytes()
     }
 
     /// The first offset that the local log keeps. The manifest must be confirmed (rule R2).

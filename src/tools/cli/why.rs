@@ -20,7 +20,9 @@ Examples:
 
 ISR/ELR: whether the replica is in sync (isr) or an eligible leader replica (elr, KIP-966). DATA: whether it still has the records \
 that it had when it was in sync: intact, unknown (its broker is offline), or maybe lost. -o json and -o plain print \"counts\" for intact, \
-\"refuted\" for maybe lost, and \"away\" for offline.")]
+\"refuted\" for maybe lost, and \"away\" for offline.
+
+With -b, it also shows the last removal of records for each reason and broker, since the start of that broker.")]
 pub struct WhyArgs {
     /// Partition, as TOPIC-NUMBER
     #[arg(value_name = "TOPIC-PARTITION")]
@@ -102,13 +104,27 @@ fn screen(report: &PartitionReport, format: Format) -> Screen {
     if let Some(last) = report.last_known_leader {
         screen.push(format!("last known leader: broker {last}"));
     }
+    if let Some(epoch) = report.unclean_epoch {
+        screen.push(format!("last election whose winner may have lacked records: leader epoch {epoch}"));
+    }
     screen += replicas_table(report, format).render(format);
+    if !report.removals.is_empty() {
+        screen = screen.and("") + removals_table(report).render(format);
+    }
     if !report.audit.is_empty() {
         let table = Table::new(&["TIME", "CHANGED BY", "CHANGE"]).wide(&["BROKER", "REVISION"]);
         let table = table.rows(&report.audit, |it| json!([it.at, it.who, it.what, it.broker, it.revision]));
         screen = screen.and("") + table.render(format);
     }
     screen
+}
+
+fn removals_table(report: &PartitionReport) -> Table {
+    Table::new(&["TIME", "BROKER", "REMOVED OFFSETS", "REASON", "EVIDENCE"]).rows(&report.removals, |it| {
+        let last =
+            it.end_offset.map_or_else(|| "the end".to_owned(), |end| end.saturating_sub(1).to_string());
+        json!([it.at, it.broker, format!("{} to {last}", it.start_offset), it.reason, it.evidence])
+    })
 }
 
 fn replicas_table(report: &PartitionReport, format: Format) -> Table {

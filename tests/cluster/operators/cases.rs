@@ -6,7 +6,7 @@ use super::Operator;
 use super::records::BROKEN;
 use super::restores::{Restore, RestoreMethod};
 
-const fn under_running_brokers(way: RestoreMethod) -> Restore {
+pub const fn under_running_brokers(way: RestoreMethod) -> Restore {
     Restore { way, stopped: Vec::new(), new_disk: None }
 }
 

@@ -2,13 +2,17 @@
 
 use harness::{client, eventually_blocking, program};
 
-use super::records::{SHORT_MS, Topic};
+use super::records::{LONG_MS, SHORT_MS, Topic};
 use super::{Operator, tiers};
+
+pub const COMPACTED: &str = "compacted";
+pub const AGING: &str = "aging";
 
 impl Operator {
     /// Does one random thing to a healthy cluster, and leaves it healthy.
     pub(super) async fn change(&mut self) {
-        let names = self.records.names(false);
+        let mut names = self.records.names(false);
+        names.retain(|name| !self.records.topics()[name].is_fixed);
         if names.is_empty() {
             return self.create_any_topic().await;
         }
@@ -37,6 +41,17 @@ impl Operator {
         let (partitions, replicas) = (self.random.between(1, 2), self.random.between(1, 3));
         let topic = Topic::new(self.random.chance(40), self.random.chance(50));
         self.create(partitions, replicas, topic).await;
+    }
+
+    /// A compacted topic and one with a long retention. Each would lose its records with the default settings, the second also with a wrong clock.
+    pub(super) async fn create_fixed_topics(&self) {
+        for (name, setting) in
+            [(COMPACTED, "cleanup.policy=compact"), (AGING, &format!("retention.ms={LONG_MS}"))]
+        {
+            self.run(&format!("topic create {name} -p 2 -r 3 -c {setting} -c internal.segment.bytes=2000"));
+            self.records.topics().entry(name.to_owned()).or_default().is_fixed = true;
+            self.records.write_to_all(name).await;
+        }
     }
 
     /// Returns its name.

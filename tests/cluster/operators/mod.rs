@@ -1,8 +1,11 @@
 //! A seeded random operator works on real brokers and a real etcd under load, and restores backups and snapshots in each documented way. It
-//! says yes only to what the commands show, and repairs what health names. Some topics are tiered, and their store goes away.
+//! says yes only to what the commands show, and repairs what health names. Some topics are tiered, and their store goes away. Between the restores, the
+//! power fails, clocks jump, and leaders are elected uncleanly.
 //!
 //! Read first: [`history`], then `records` (what must stay readable).
 
+mod accident_cases;
+mod accidents;
 mod cases;
 mod changes;
 mod records;
@@ -38,15 +41,18 @@ struct Operator {
     allowed: BTreeSet<String>,
     revoked: BTreeSet<String>,
     producer_ids: BTreeSet<i64>,
+    /// The values of the records that brokers have set aside.
+    set_aside: BTreeSet<String>,
     /// No name is used twice.
     names: u32,
 }
 
-/// Two rounds of changes, each followed by a restore of any backup or snapshot so far.
+/// Two rounds of changes, each followed by an accident and by a restore of any backup or snapshot so far.
 async fn history(seed: u64) {
     let Some(mut operator) = Operator::start_tiered(seed).await else { return };
     operator.create_any_topic().await;
     operator.create_any_topic().await;
+    operator.create_fixed_topics().await;
     operator.allow();
     for _ in 0..2 {
         let changes = operator.random.between(3, 7);
@@ -57,11 +63,14 @@ async fn history(seed: u64) {
             }
             operator.change().await;
         }
+        operator.any_accident().await;
+
         let restore = operator.any_restore().await;
         operator.until_evicted().await;
         operator.store_may_go_away();
         operator.restore(restore).await;
         operator.store_returns();
+        operator.request_vanished_topics().await;
         operator.repair().await;
         operator.check().await;
     }
@@ -91,7 +100,9 @@ impl Operator {
         ];
         let settings =
             settings.map(str::to_owned).into_iter().chain(bucket.iter().flat_map(Bucket::settings)).collect();
-        let options = Options { brokers: 4, settings, bug, ..Options::default() };
+        // To see what an earlier version loses.
+        let program = std::env::var("KETCD_OPERATORS_BROKER").ok();
+        let options = Options { brokers: 4, settings, bug, program, ..Options::default() };
         let cluster = Cluster::start(options).await.inspect_err(|why| skip(why)).ok()?;
         Some(Self {
             records: Records::start(cluster.bootstraps()),
@@ -103,6 +114,7 @@ impl Operator {
             allowed: BTreeSet::new(),
             revoked: BTreeSet::new(),
             producer_ids: BTreeSet::new(),
+            set_aside: BTreeSet::new(),
             names: 0,
         })
     }

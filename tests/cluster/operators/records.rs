@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
-use harness::client::{self, batch_at, now_ms, produce_request};
+use harness::client::{self, now_ms, produce_request};
 use harness::{Wait, eventually, pause};
+use ketcd::protocol::records::{BatchBuilder, NewRecord};
 
 use super::Operator;
 
@@ -13,7 +14,9 @@ use super::Operator;
 pub const BROKEN: &str = "broken:";
 /// All records are older than this retention, so a topic that has it loses them.
 pub const SHORT_MS: &str = "3600000";
-const AGE_MS: i64 = 7_200_000;
+/// They are also older than the default retention, but younger than this one.
+pub const LONG_MS: &str = "864000000";
+const AGE_MS: i64 = 8 * 86_400_000;
 /// Between two rounds of the load.
 const PACE: Duration = Duration::from_millis(100);
 /// The load gives a write up after this time: the leader may be gone.
@@ -26,6 +29,8 @@ pub struct Topic {
     /// The operator knows that it has the short retention.
     pub is_short: bool,
     pub is_tiered: bool,
+    /// Its settings never change, and it is not deleted.
+    pub is_fixed: bool,
     /// A restore has printed that it turns tiering off.
     pub may_have_lost_tiering: bool,
     /// It has gone through an undelete or a restore.
@@ -49,6 +54,13 @@ impl Topic {
     pub fn give_up(&mut self) {
         self.given_up += 1;
         self.acknowledged.clear();
+    }
+
+    /// Stops expecting the records at their offsets, and returns their values.
+    pub fn take_values(&mut self) -> Vec<String> {
+        let values = self.acknowledged.values().cloned().collect();
+        self.give_up();
+        values
     }
 
     pub fn has_records(&self) -> bool {
@@ -88,13 +100,17 @@ impl Records {
     pub async fn write_to_all(&self, topic: &str) {
         client::until_in_sync(&self.brokers, topic).await;
         for partition in client::view(&self.brokers, topic).await.partitions.into_keys() {
-            let what = format!("{BROKEN} {topic}-{partition} takes a write");
-            eventually(&what, async || {
-                let leader = client::elected(&self.brokers, topic, partition).await;
-                write(&self.topics, &leader, topic, partition).await
-            })
-            .await;
+            self.write_to(&self.brokers, topic, partition).await;
         }
+    }
+
+    /// Waits until the leader that these `brokers` name has taken a write.
+    pub async fn write_to(&self, brokers: &[String], topic: &str, partition: i32) {
+        eventually(&format!("{BROKEN} {topic}-{partition} takes a write"), async || {
+            let leader = client::elected(brokers, topic, partition).await;
+            write(&self.topics, &leader, topic, partition).await
+        })
+        .await;
     }
 
     /// Reads all acknowledged records of a topic.
@@ -156,7 +172,12 @@ async fn load(topics: Weak<Mutex<Topics>>, brokers: Vec<String>) {
 async fn write(topics: &Mutex<Topics>, leader: &str, topic: &str, partition: i32) -> Option<()> {
     let given_up = topics.lock().unwrap().get(topic)?.given_up;
     let value = uuid::Uuid::new_v4().to_string();
-    let request = produce_request(topic, partition, -1, Some(batch_at(&[(now_ms() - AGE_MS, &value)])));
+    // Each record has its own key, so compaction removes none.
+    let bytes = Some(value.as_bytes());
+    let mut batch = BatchBuilder::new();
+    batch.push(NewRecord { timestamp: now_ms() - AGE_MS, key: bytes, value: bytes, headers: &[] }).unwrap();
+
+    let request = produce_request(topic, partition, -1, Some(batch.build()));
     let send = async { client::try_connect(leader).await?.call_at(&request, 12).await };
     let response = tokio::time::timeout(WRITE_LIMIT, send).await.ok()?.ok()?;
     let response =

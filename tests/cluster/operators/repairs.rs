@@ -41,6 +41,8 @@ impl Operator {
             let said = health.stdout + &health.stderr;
             if said.contains("restored_values_held") {
                 self.decide_about_held_values(&said);
+            } else if said.contains("records_set_aside") {
+                self.read_set_aside().await;
             } else if said.contains("ketcd topic strays") {
                 self.adopt_or_delete_strays();
             } else if let Some(broker) =
@@ -54,9 +56,13 @@ impl Operator {
         }
     }
 
+    pub(super) fn has_held_values(&self) -> bool {
+        self.attempt("meta restore --accept").stderr.contains("These restored values")
+    }
+
     fn decide_about_held_values(&mut self, health: &str) {
         // A broker may still show what the operator has just decided.
-        if !self.attempt("meta restore --accept").stderr.contains("These restored values") {
+        if !self.has_held_values() {
             return;
         }
         let file = health.split("back from ").nth(1).and_then(|rest| rest.split(' ').next()).unwrap();
@@ -65,6 +71,27 @@ impl Operator {
         } else {
             self.confirm(&format!("meta restore {file} --replace"));
         }
+    }
+
+    /// Makes topics of the records that were set aside, notes their values, and deletes them.
+    pub(super) async fn read_set_aside(&mut self) {
+        let strays = self.attempt("topic strays -o json").json();
+        let set_aside = strays.as_array().unwrap().iter().filter(|log| !log["set_aside_ms"].is_null());
+        for id in set_aside.map(|log| log["topic_id"].as_str().unwrap()).collect::<BTreeSet<_>>() {
+            let name = self.new_name("aside");
+            self.run(&format!("topic adopt {id} --name {name} -c remote.storage.enable=false"));
+            self.set_aside.extend(self.values_in(&name).await);
+            self.run(&format!("topic delete {name} --now --yes"));
+        }
+    }
+
+    pub(super) async fn values_in(&self, topic: &str) -> BTreeSet<String> {
+        self.cluster.until_in_sync(topic).await;
+        self.attempt(&format!("topic consume {topic} --from start -e"))
+            .ok()
+            .lines()
+            .map(str::to_owned)
+            .collect()
     }
 
     /// Adopts the logs of topics that have vanished, and deletes the others.
@@ -79,6 +106,7 @@ impl Operator {
             .as_array()
             .unwrap()
             .iter()
+            .filter(|log| log["set_aside_ms"].is_null())
             .map(|log| (text(&log["topic"]), text(&log["topic_id"])))
             .collect();
         for (name, id) in topics {

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use etcd_client::DeleteOptions;
 use harness::{eventually_blocking, pause};
 
 use super::Operator;
@@ -14,7 +15,7 @@ const START_DELAY: Duration = Duration::from_millis(700);
 /// Other clients of etcd may take its revision beyond the one that brokers have seen.
 const OTHER_WRITES: u32 = 400;
 /// What a broker logs if it does not follow etcd, at its start or later.
-const REFUSALS: [&str; 2] = ["the start waits for an operator", "refused the state of etcd"];
+pub const REFUSALS: [&str; 2] = ["the start waits for an operator", "refused the state of etcd"];
 
 #[derive(Debug, Clone)]
 pub enum SavedMetadata {
@@ -22,6 +23,8 @@ pub enum SavedMetadata {
     Backup(PathBuf),
     /// Of `etcdctl snapshot save`.
     Snapshot(PathBuf),
+    /// A copy of etcd's data directory.
+    Volume(PathBuf),
 }
 
 /// How the metadata goes back.
@@ -33,6 +36,10 @@ pub enum RestoreMethod {
     Lost(Option<PathBuf>),
     /// etcd is restored from its own snapshot.
     Snapshot { path: PathBuf, raises_revision: bool },
+    /// etcd's data directory goes back, and other clients may raise its revision.
+    Volume { path: PathBuf, catches_up: bool },
+    /// The cluster's keys are deleted by mistake, and restored from the copies of the brokers.
+    DeletedKeys,
 }
 
 #[derive(Debug, Clone)]
@@ -47,6 +54,8 @@ impl Operator {
     pub(super) fn save(&mut self) {
         let saved = if self.random.chance(60) {
             SavedMetadata::Backup(self.backup())
+        } else if self.random.chance(40) {
+            SavedMetadata::Volume(self.volume())
         } else {
             SavedMetadata::Snapshot(self.snapshot())
         };
@@ -68,6 +77,14 @@ impl Operator {
         path
     }
 
+    pub(super) fn volume(&mut self) -> PathBuf {
+        let name = self.new_name("volume");
+        println!("etcd's directory is copied to {name}");
+        let path = self.files.path().join(name);
+        self.cluster.etcd.save_volume(&path);
+        path
+    }
+
     /// Any backup or snapshot, while none, some or all of the brokers run.
     pub(super) async fn any_restore(&mut self) -> Restore {
         let mut stopped = self.cluster.ids();
@@ -81,6 +98,8 @@ impl Operator {
             SavedMetadata::Snapshot(path) => {
                 RestoreMethod::Snapshot { path, raises_revision: self.random.chance(60) }
             }
+            SavedMetadata::Volume(path) => RestoreMethod::Volume { path, catches_up: self.random.chance(70) },
+            SavedMetadata::Backup(_) if self.random.chance(20) => RestoreMethod::DeletedKeys,
             SavedMetadata::Backup(path) if self.random.chance(50) => RestoreMethod::Replace(path),
             SavedMetadata::Backup(path) => RestoreMethod::Lost(Some(path).filter(|_| self.random.chance(70))),
         };
@@ -105,17 +124,21 @@ impl Operator {
         self.records.topics().retain(|_, topic| !topic.is_deleted);
         self.records.topics().values_mut().for_each(|topic| topic.was_restored = true);
         let mut refusals = self.refusals();
-        let is_snapshot = matches!(way, RestoreMethod::Snapshot { .. });
+        let is_snapshot = matches!(way, RestoreMethod::Snapshot { .. } | RestoreMethod::Volume { .. });
         match way {
             RestoreMethod::Replace(path) => {
                 self.confirm(&format!("meta restore {} --replace", path.display()))
             }
             RestoreMethod::Lost(path) => {
                 self.cluster.etcd.restart_empty().await;
-                let from = path.map(|path| path.display().to_string()).or_else(|| self.copies());
-                let take_over = if self.bucket.is_some() { " --take-over" } else { "" };
-                self.confirm(&format!("meta restore {}{take_over}", from.expect("a broker has a copy")));
+                self.restore_into_empty_etcd(path);
             }
+            RestoreMethod::DeletedKeys => {
+                let all = DeleteOptions::new().with_prefix();
+                self.cluster.etcd.client().await.delete(harness::cluster::PREFIX, Some(all)).await.unwrap();
+                self.restore_into_empty_etcd(None);
+            }
+            RestoreMethod::Volume { path, catches_up } => self.restore_volume(&path, catches_up).await,
             RestoreMethod::Snapshot { path, raises_revision } => {
                 self.restore_snapshot(&path, raises_revision).await
             }
@@ -135,6 +158,35 @@ impl Operator {
         self.until_restored(is_snapshot.then_some(refusals)).await;
     }
 
+    /// Without a backup, it takes the copies of the brokers.
+    fn restore_into_empty_etcd(&mut self, backup: Option<PathBuf>) {
+        let from = backup.map(|path| path.display().to_string()).or_else(|| self.copies());
+        let take_over = if self.bucket.is_some() { " --take-over" } else { "" };
+        self.confirm(&format!("meta restore {}{take_over}", from.expect("a broker has a copy")));
+    }
+
+    pub(super) async fn restore_volume(&mut self, volume: &Path, catches_up: bool) {
+        let running = self.cluster.running();
+        running.iter().for_each(|id| self.cluster.freeze(*id));
+        let sessions = self.registrations().await;
+
+        self.cluster.etcd.restore_volume(volume).await;
+        self.end_sessions_except(&sessions).await;
+        if catches_up {
+            self.write_as_other_clients().await;
+        }
+        running.iter().for_each(|id| self.cluster.thaw(*id));
+    }
+
+    /// The leases of ended sessions would expire.
+    pub(super) async fn end_sessions_except(&self, sessions: &[(String, i64)]) {
+        for (key, lease) in self.registrations().await {
+            if !sessions.contains(&(key.clone(), lease)) {
+                self.cluster.etcd.revoke_lease_of(&key).await;
+            }
+        }
+    }
+
     async fn restore_snapshot(&mut self, snapshot: &Path, raises_revision: bool) {
         let running = self.cluster.running();
         running.iter().for_each(|id| self.cluster.freeze(*id));
@@ -143,12 +195,7 @@ impl Operator {
         let bump = (1_000_000 * u64::from(self.names)).to_string();
         let bump = ["--bump-revision", &bump, "--mark-compacted"];
         self.cluster.etcd.restore_snapshot_with(snapshot, if raises_revision { &bump } else { &[] }).await;
-        // The leases of ended sessions would expire.
-        for (key, lease) in self.registrations().await {
-            if !sessions.contains(&(key.clone(), lease)) {
-                self.cluster.etcd.revoke_lease_of(&key).await;
-            }
-        }
+        self.end_sessions_except(&sessions).await;
         if self.random.chance(50) {
             self.write_as_other_clients().await;
         }
@@ -168,7 +215,7 @@ impl Operator {
     }
 
     /// The directories of the brokers that have a copy of the metadata.
-    fn copies(&self) -> Option<String> {
+    pub(super) fn copies(&self) -> Option<String> {
         let directories = self.cluster.ids().into_iter().map(|id| self.cluster.data_of(id));
         let with_copy = directories.filter(|directory| directory.join("ketcd-metadata").exists());
         with_copy.map(|directory| directory.display().to_string()).reduce(|all, one| format!("{all} {one}"))

@@ -301,6 +301,21 @@ impl Etcd {
         );
     }
 
+    /// Copies the data directory of the only member, as a snapshot of its volume would.
+    pub fn save_volume(&self, to: &Path) {
+        self.freeze();
+        crate::process::copy_directory(&self.data_of(0), to);
+        self.thaw();
+    }
+
+    /// Starts the only member again with a copy of [`Etcd::save_volume`].
+    pub async fn restore_volume(&mut self, from: &Path) {
+        self.kill();
+        std::fs::remove_dir_all(self.data_of(0)).expect("it had data");
+        crate::process::copy_directory(from, &self.data_of(0));
+        self.restart().await;
+    }
+
     /// Replaces the data of the only member by a snapshot, and starts it again.
     pub async fn restore_snapshot(&mut self, file: &Path) {
         self.restore_snapshot_with(file, &[]).await;

@@ -37,6 +37,7 @@ pub mod program;
 pub mod scenario;
 pub mod share_workers;
 pub mod store;
+pub mod wall_clock;
 mod weight;
 
 use std::path::PathBuf;
@@ -57,3 +58,6 @@ pub fn peers() -> PathBuf {
         variable("XDG_CACHE_HOME").unwrap_or_else(|| variable("HOME").unwrap_or_default().join(".cache"));
     variable("KETCD_PEERS").unwrap_or_else(|| cache.join("ketcd-peers"))
 }
+
+/// The released versions that have a Helm chart.
+pub const RELEASED_CHARTS: [&str; 3] = ["ae672df", "b74b40ae", "e42de8de"];

@@ -177,7 +177,7 @@ async fn last_known_leader_is_elected_if_all_in_sync_replicas_may_have_lost_data
         .records_until("it leads again", |r| r.get(&0).is_some_and(|record| record.leader_epoch == 1))
         .await;
     assert_eq!(records[&0].leader, Some(1), "{records:?}");
-    brokers.at(1).wait_for_line(0, "elected as the last known leader");
+    brokers.at(1).wait_for_line(0, "the last known leader has elected");
     brokers.records_until("2 follows it", |r| r.get(&0).is_some_and(|record| record.isr == [1, 2])).await;
 }
 

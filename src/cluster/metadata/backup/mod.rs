@@ -302,6 +302,16 @@ impl Backup {
         above
     }
 
+    /// Whether `image` lacks a key with the settings of all brokers, or of one of its topics.
+    pub(super) fn has_settings_missing_in(&self, image: &ClusterImage) -> bool {
+        let keys = relative();
+        let configs = self.entries.keys().filter(|name| name.starts_with("config/"));
+        configs.filter_map(|name| keys.parse(format!("/{name}").as_bytes()).ok()).any(|key| match &key {
+            Key::Config(ConfigEntity::Topic(name)) if !image.topic_names.contains_key(name) => false,
+            key => key.stays_when_empty() && image.revision_of(key).is_none(),
+        })
+    }
+
     /// Whether the entry `name` is the record of a partition with a higher leader epoch than in `image`.
     fn has_newer_epoch(&self, name: &str, key: &Key, image: &ClusterImage) -> bool {
         let Key::Partition(topic, index) = key else { return false };

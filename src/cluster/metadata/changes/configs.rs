@@ -113,7 +113,7 @@ fn of_topic(
     })
 }
 
-/// Replaces the value of `key`. A value that equals the default has no key, unless it has fields of later versions.
+/// Replaces the value of `key`. A value that equals the default has no key, unless it has fields of later versions, or the key stays.
 pub(super) fn replace<T, E>(
     key: &Key,
     now: &CurrentState<T>,
@@ -127,7 +127,7 @@ where
     if wanted == record.value {
         return Ok(Decision::Unchanged);
     }
-    let is_empty = wanted == T::default() && record.unknown.is_empty();
+    let is_empty = wanted == T::default() && record.unknown.is_empty() && !key.stays_when_empty();
     let value = (!is_empty).then(|| record.with(wanted).encode());
     Ok(Decision::Write(GuardedTxn::new(key.to_string()).set(now.bytes(key), value)))
 }

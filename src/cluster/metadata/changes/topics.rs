@@ -12,6 +12,7 @@ use crate::metadata::image::{ClusterImage, ConfigEntity, ReplicaEntry, TopicImag
 use crate::metadata::keys::{
     AssignmentEpochs, ConfigValue, Key, Record, TopicNameValue, TopicValue, UndeleteInfo,
 };
+use crate::metadata::restore::held;
 use crate::metadata::tiers;
 use crate::metadata::txn::{Guard, GuardedTxn, builders};
 use crate::types::{BrokerId, LeaderEpoch, Millis, TopicId, TopicName};
@@ -58,7 +59,7 @@ impl Metadata {
     /// the change, completes even if the caller stops waiting, and fails within about 2 s while etcd does not respond.
     pub async fn create_topic(&self, topic: NewTopic) -> Result<i64, MetadataError> {
         check_assignment(&topic.name, &topic.assignment)?;
-        let created_ms = self.0.context.clock.now_ms();
+        let created_ms = self.0.context.clock.latest_ms();
         self.change(Key::TopicByName(topic.name.clone()), move |now| topic.create(created_ms, now)).await
     }
 
@@ -101,7 +102,7 @@ impl Metadata {
             if steps.iter().any(|(_, step)| matches!(step, DeletionStep::BeginWithUndo(_))) {
                 context.catch_up().await?;
             }
-            let (session, now_ms) = (Arc::clone(&context.session), context.clock.now_ms());
+            let (session, now_ms) = (Arc::clone(&context.session), context.clock.latest_ms());
             let decide = move |topic, step, now: &CurrentState<TopicValue>| match step {
                 DeletionStep::Begin => delete(topic, None, now),
                 DeletionStep::BeginWithUndo(ms) => {
@@ -135,7 +136,7 @@ impl Metadata {
     ) -> Result<i64, MetadataError> {
         let value = Record::new(TopicValue {
             name,
-            created_ms: self.0.context.clock.now_ms(),
+            created_ms: self.0.context.clock.latest_ms(),
             assignment: vec![holders.clone()],
             epochs: [].into(),
             leader_epoch: LeaderEpoch::default(),
@@ -146,10 +147,11 @@ impl Metadata {
         let key = Key::TopicById(topic);
         self.change(key.clone(), move |now: &CurrentState<TopicValue>| match now.record {
             Some(_) => Err(MetadataError::AlreadyExists { what: format!("topic {topic}") }),
-            None => Ok(Decision::Write(
-                GuardedTxn::new(format!("deletion of the logs of topic {topic}"))
-                    .put(now.bytes(&key), value.encode()),
-            )),
+            None => {
+                let txn = GuardedTxn::new(format!("deletion of the logs of topic {topic}"))
+                    .put(now.bytes(&key), value.encode());
+                Ok(Decision::Write(held::release_name(txn, &now.keys, &now.image, &value.value.name)))
+            }
         })
         .await
     }
@@ -333,6 +335,7 @@ pub(super) fn delete(
         .put(now.bytes(&Key::TopicById(topic)), record.encode())
         .delete_prefix(now.keys.family(&Key::Partition(topic, 0)))
         .delete(now.bytes(&Key::Config(entity)));
+    let txn = held::release_name(txn, &now.keys, &now.image, &name);
     Ok(Decision::Write(if record.value.undo.is_some() { txn } else { end_tier(txn, topic, settings, now) }))
 }
 

@@ -66,6 +66,11 @@ pub enum Key {
 }
 
 impl Key {
+    /// Whether the key stays after its last setting was removed. So its absence shows a mistake, and does not mean the defaults.
+    pub const fn stays_when_empty(&self) -> bool {
+        matches!(self, Self::Config(ConfigEntity::Topic(_) | ConfigEntity::ClusterDefault))
+    }
+
     /// Whether a restore keeps the newer value: that of the owners of an object that `ketcd apply` manages, or of a tier's generation.
     pub fn is_never_rolled_back(&self) -> bool {
         matches!(self, Self::Config(ConfigEntity::Applied(name)) if !name.is_empty())

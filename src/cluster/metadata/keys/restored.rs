@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{AclsValue, ConfigValue, Record};
+use super::{AclsValue, ConfigValue, Key, Record};
 use crate::security::authorizer::AclEntry;
 use crate::types::Millis;
 
@@ -34,12 +34,11 @@ pub enum Setting {
 }
 
 impl Setting {
-    /// The value of its key; `None` if it is empty, and so has no key.
-    pub fn encode(&self) -> Option<Vec<u8>> {
+    /// The value of `key`; `None` if it is empty, and so has no key.
+    pub fn encode(&self, key: &Key) -> Option<Vec<u8>> {
         match self.clone() {
-            Self::Config(entries) => {
-                (!entries.is_empty()).then(|| Record::new(ConfigValue { entries }).encode())
-            }
+            Self::Config(entries) => (!entries.is_empty() || key.stays_when_empty())
+                .then(|| Record::new(ConfigValue { entries }).encode()),
             Self::Acls(entries) => (!entries.is_empty()).then(|| Record::new(AclsValue { entries }).encode()),
         }
     }
@@ -55,7 +54,7 @@ pub struct HeldValue {
     pub what: Vec<String>,
     /// The file with the newer metadata, and its broker.
     pub source: String,
-    /// The key is that of an internal topic that the restored metadata lacks. Brokers do not create it again.
+    /// The key is that of a topic that the restored metadata lacks. Brokers do not create it again by themselves.
     #[serde(default)]
     pub keeps_name_free: bool,
 }

@@ -184,6 +184,9 @@ pub struct BrokerImage {
     /// The broker was asked to stop, and serves until others can go on without it. Earlier versions of ketcd do not write this field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub waits_to_stop: bool,
+    /// It follows [`super::Key::stays_when_empty`]. Earlier versions of ketcd delete such keys.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_empty_keys: bool,
 }
 
 impl BrokerImage {
@@ -381,6 +384,9 @@ pub struct PartitionImage {
     /// After an unclean election, until the leader has recovered.
     #[serde(default)]
     pub recovering: bool,
+    /// The leader epoch of the last election whose winner may have lacked acknowledged records, for followers that return late (rule F3).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unclean_epoch: Option<LeaderEpoch>,
     /// The generation of the topic's tier in which the partition is known to have a manifest. If its folder in the bucket is empty, that is
     /// a loss, and not a new tier (rule R7).
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -416,6 +422,21 @@ impl PartitionImage {
             |displaced: &&OriginalAssignment| self.replicas.iter().all(|id| displaced.replicas.contains(id));
         let all = self.displaced.as_deref().filter(is_current).into_iter().flat_map(|it| &it.substitutes);
         all.copied().filter(|one| replicas.contains(&one.id) && !replicas.contains(&one.replaces))
+    }
+
+    /// The first invariant of a record that this one breaks (rules E1, U2).
+    pub fn broken_invariant(&self) -> Option<&'static str> {
+        let members = || self.isr.iter().chain(&self.elr).map(|entry| entry.id);
+        let broken = [
+            (
+                self.leader.is_some_and(|leader| !self.replicas.contains(&leader.id)),
+                "the leader is no replica",
+            ),
+            (members().any(|id| !self.replicas.contains(&id)), "a member of the ISR or ELR is no replica"),
+            (members().collect::<BTreeSet<_>>().len() < members().count(), "ISR and ELR have a broker twice"),
+            (self.unclean_epoch > Some(self.leader_epoch), "the unclean election lies in the future"),
+        ];
+        broken.into_iter().find_map(|(is_broken, what)| is_broken.then_some(what))
     }
 
     /// A partition in the state that its topic's assignment implies: the first replica leads in epoch 0, all are in sync.
@@ -511,6 +532,7 @@ mod tests {
             draining: true,
             stopping: true,
             waits_to_stop: true,
+            keeps_empty_keys: false,
             ..BrokerImage::default()
         });
         let endpoints = vec![endpoint("PLAINTEXT", 9092)];
@@ -540,6 +562,7 @@ mod tests {
             adding: vec![BrokerId(2)],
             removing: vec![BrokerId(1)],
             recovering: true,
+            unclean_epoch: None,
             manifest_in: Some(0),
             why: "test".into(),
             partition_epoch: PartitionEpoch(0),

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::metadata::backup::Backup;
 use crate::metadata::backup::difference::{Difference, Risk};
 use crate::metadata::image::{ClusterImage, ConfigEntity};
 use crate::metadata::keys::{HeldValue, Key, Keys, Record, Setting, TopicValue};
@@ -26,10 +27,17 @@ pub(in crate::metadata) fn hold(
         lost.iter().filter_map(|one| Some((&one.key, replacement((known, fresh), one)?))).collect();
     let replaced = replaced.into_iter().map(|(key, value)| change(key).set(keys.bytes(key), value));
     let held = held_values((known, fresh), lost, source).into_iter().map(|(key, value)| {
-        let change = change(&key).set(keys.bytes(&key), value.safer.encode());
+        let change = change(&key).set(keys.bytes(&key), value.encode(&key, &value.safer));
         change.put(keys.bytes(&Key::Held(Box::new(key))), Record::new(value).encode())
     });
     batches(replaced.chain(held))
+}
+
+impl HeldValue {
+    /// A name that is kept free has no topic, and so no key with settings.
+    fn encode(&self, key: &Key, setting: &Setting) -> Option<Vec<u8>> {
+        if self.keeps_name_free { None } else { setting.encode(key) }
+    }
 }
 
 /// The value that replaces the restored one without a confirmation, because no operator could want the restored one. `Some(None)` deletes the key.
@@ -47,7 +55,7 @@ fn replacement((known, fresh): (&ClusterImage, &ClusterImage), lost: &Difference
         // Elections must wait for the logs of a broker that is newer than the backup.
         (Key::BrokerMeta(id), _) => Some(Some(Record::new(known.broker_meta.get(id)?.clone()).encode())),
         (key, _) => {
-            key.is_never_rolled_back().then(|| known.setting(key).and_then(|setting| setting.encode()))
+            key.is_never_rolled_back().then(|| known.setting(key).and_then(|setting| setting.encode(key)))
         }
     }
 }
@@ -68,22 +76,18 @@ fn held_values(
     let mut held = BTreeMap::new();
     for Difference { key, what, harm, .. } in lost {
         match (key, harm, fresh.setting(key)) {
-            // If it were created again, it would lack the offsets of all groups or the open transactions.
             (Key::TopicById(id), Some(Risk::TopicVanishes), _) => {
                 let Some(topic) = known.topics.get(id).filter(|_| !fresh.topics.contains_key(id)) else {
                     continue;
                 };
-                if is_reserved(&topic.name) && !fresh.topic_names.contains_key(&topic.name) {
-                    let what = vec![format!("{what}, and it begins again, empty")];
-                    let empty = unchanged(Setting::Config(BTreeMap::new()));
-                    let value = HeldValue { what, keeps_name_free: true, ..empty };
-                    held.insert(Key::Config(ConfigEntity::Topic(topic.name.clone())), value);
+                if !fresh.topic_names.contains_key(&topic.name) {
+                    held.insert(config_key(&topic.name), free_name(what, source));
                 }
             }
             (Key::BrokerMeta(_), ..) => {}
             (_, Some(harm), Some(restored)) if !key.is_never_rolled_back() => {
                 let value = held.entry(key.clone()).or_insert_with(|| {
-                    match fresh.held.get(key).filter(|it| it.safer == restored) {
+                    match fresh.held.get(key).filter(|it| it.safer == restored && !it.keeps_name_free) {
                         Some(earlier) => HeldValue { source: source.to_owned(), ..HeldValue::clone(earlier) },
                         None => unchanged(restored),
                     }
@@ -102,20 +106,75 @@ fn is_reserved(name: &TopicName) -> bool {
     name.as_str().starts_with("__")
 }
 
-/// Whether a restore has lost the topic with this name, and it must not be created again before an operator has decided.
-pub fn keeps_name_free(image: &ClusterImage, name: &str) -> bool {
-    let is_named =
-        |key: &Key| matches!(key, Key::Config(ConfigEntity::Topic(topic)) if topic.as_str() == name);
-    in_force(image).any(|(key, value)| value.keeps_name_free && is_named(key))
+fn config_key(name: &TopicName) -> Key {
+    Key::Config(ConfigEntity::Topic(name.clone()))
 }
 
-/// The keys that still have the safer value instead of the restored one.
+/// Keeps the name of a topic that has vanished. A new topic would take the place of its committed offsets, and a new internal topic would lack
+/// those of all groups, or the open transactions.
+fn free_name(what: &str, source: &str) -> HeldValue {
+    HeldValue {
+        restored: Setting::Config(BTreeMap::new()),
+        safer: Setting::Config(BTreeMap::new()),
+        what: vec![format!("{what}, and it begins again, empty")],
+        source: source.to_owned(),
+        keeps_name_free: true,
+    }
+}
+
+/// Keeps the names of users' topics that `backup` lacks, when it replaces `present`. To confirm that they vanish is no decision about their logs.
+pub(in crate::metadata) fn keep_names_free(backup: &mut Backup, present: &ClusterImage) {
+    let restored = backup.image();
+    let vanishing = present.topic_names.iter().filter(|(_, id)| restored.topic_by_id(**id).is_none());
+    let vanished = present.held.keys().filter_map(|key| match key {
+        Key::Config(ConfigEntity::Topic(name)) if keeps_name_free(present, name.as_str()) => Some(name),
+        _ => None,
+    });
+
+    for name in vanishing.map(|(name, _)| name).chain(vanished) {
+        if !is_reserved(name) && !restored.topic_names.contains_key(name) {
+            let value = free_name(&format!("topic {name} vanishes"), "a broker's first log directory");
+            backup.put(&Key::Held(Box::new(config_key(name))), value);
+        }
+    }
+}
+
+/// Adds to the deletion of a topic, or of stray logs, that their name is not kept any longer.
+pub(in crate::metadata) fn release_name(
+    txn: GuardedTxn,
+    keys: &Keys,
+    image: &ClusterImage,
+    name: &TopicName,
+) -> GuardedTxn {
+    if is_reserved(name) || !has_vanished(image, name.as_str()) {
+        return txn;
+    }
+    txn.delete(keys.bytes(&Key::Held(Box::new(config_key(name)))))
+}
+
+/// Whether a restore has lost a topic with this name. An operator may have created another one since.
+pub fn has_vanished(image: &ClusterImage, name: &str) -> bool {
+    let held = TopicName::new(name).ok().and_then(|name| image.held.get(&config_key(&name)));
+    held.is_some_and(|value| value.keeps_name_free)
+}
+
+/// Whether a topic with this name must not be created automatically before an operator has decided.
+pub fn keeps_name_free(image: &ClusterImage, name: &str) -> bool {
+    has_vanished(image, name) && image.topic(name).is_none()
+}
+
+/// The keys that still have the safer value instead of the restored one. The names of users' topics are not among them: an operator decides
+/// about those with their stray logs.
 pub fn in_force(image: &ClusterImage) -> impl Iterator<Item = (&Key, &HeldValue)> {
-    let is_of_missing_topic = |key: &Key| matches!(key, Key::Config(ConfigEntity::Topic(name)) if !image.topic_names.contains_key(name));
     let held = image.held.iter().map(|(key, value)| (key, &**value));
     held.filter(move |(key, value)| {
-        is_of_missing_topic(key) == value.keeps_name_free
-            && image.setting(key).is_some_and(|now| now == value.safer)
+        let applies = match key {
+            Key::Config(ConfigEntity::Topic(name)) if !image.topic_names.contains_key(name) => {
+                value.keeps_name_free && is_reserved(name)
+            }
+            _ => !value.keeps_name_free,
+        };
+        applies && image.setting(key).is_some_and(|now| now == value.safer)
     })
 }
 
@@ -124,7 +183,7 @@ pub(in crate::metadata) fn confirm(keys: &Keys, image: &ClusterImage) -> Vec<Gua
     batches(in_force(image).map(|(key, value)| {
         GuardedTxn::new(format!("restored value of {key}"))
             .when(Guard::ChangedAt(keys.bytes(key), image.revision_of(key).unwrap_or(0)))
-            .set(keys.bytes(key), value.restored.encode())
+            .set(keys.bytes(key), value.encode(key, &value.restored))
             .delete(keys.bytes(&Key::Held(Box::new(key.clone()))))
     }))
 }

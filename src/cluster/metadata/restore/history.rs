@@ -17,7 +17,7 @@ const HISTORY_MAX: usize = 32;
 
 /// Where the history in etcd diverges from the history that a broker has seen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Fork {
+struct Fork {
     /// etcd has the changes that the broker has seen up to this revision, or an operator has given them up.
     common: i64,
     /// A key that etcd has up to this revision and the broker lacks was deleted, and is back.
@@ -33,7 +33,7 @@ impl Fork {
     }
 
     /// The fork that the history in `fresh` shows; `None` if there was no restore since `known`, or none that lacks anything of it.
-    pub fn in_history(known: &ClusterImage, fresh: &ClusterImage) -> Option<Self> {
+    fn in_history(known: &ClusterImage, fresh: &ClusterImage) -> Option<Self> {
         let position = known.position();
         let is_before_all = fresh.history.first().is_some_and(|first| position.restore() < first.restore());
         if position.restore() == fresh.position().restore() || is_before_all {
@@ -47,12 +47,7 @@ impl Fork {
     }
 
     /// The differences that are changes which `known` has and `fresh` has lost.
-    pub fn lost(
-        self,
-        known: &ClusterImage,
-        fresh: &ClusterImage,
-        defaults: &TopicDefaults,
-    ) -> Vec<Difference> {
+    fn lost(self, known: &ClusterImage, fresh: &ClusterImage, defaults: &TopicDefaults) -> Vec<Difference> {
         let is_lost = |key: &Key| match known.revision_of(key) {
             Some(written) => {
                 written > self.common && fresh.revision_of(key).is_none_or(|now| now <= self.later)
@@ -65,19 +60,46 @@ impl Fork {
         };
         let mut differences = difference::between(known, fresh, defaults);
         differences.retain(|one| self.common < known.revision && is_lost(&one.cause));
+        // The settings of a topic that the broker lacks are unknown. They are not the defaults, which may delete more.
+        differences.retain(|one| !matches!((&one.key, &one.cause), (Key::Config(_), Key::TopicById(id)) if known.is_gone(*id)));
         differences
     }
+}
+
+/// The changes of `known` that an operator's restore has lost; `None` if the two need no comparison. `has_refused`: the broker has refused a
+/// rollback before that restore.
+pub fn lost_in_restore(
+    known: &ClusterImage,
+    fresh: &ClusterImage,
+    has_refused: bool,
+    defaults: &TopicDefaults,
+) -> Option<Vec<Difference>> {
+    let fork = Fork::in_history(known, fresh);
+    if (fork.is_none() && !has_refused) || mutated(Mutation::E16NotHeld) {
+        return None;
+    }
+
+    let mut lost = fork.map(|fork| fork.lost(known, fresh, defaults)).unwrap_or_default();
+    if has_refused {
+        // etcd has used the same revisions for other changes, so the history may name a state that only seems to be as new as `known`.
+        let whole = Fork { common: 0, restored: fresh.restored_revision, later: fresh.restored_revision };
+        let mut harmful = whole.lost(known, fresh, defaults);
+        harmful.retain(|one| one.harm.is_some() && !lost.contains(one));
+        lost.splice(..0, harmful);
+    }
+    Some(lost)
 }
 
 /// As much of a broker's copy as [`contradiction`] and [`Fork`] need. Without a restore that is little, also with many topics.
 pub fn to_compare(copy: Backup, fresh: &ClusterImage, was_restored: bool) -> ClusterImage {
     let has_forked = was_restored || copy.position().restore() != fresh.position().restore();
-    if has_forked { copy.image() } else { copy.image_above(fresh) }
+    // If safer values are held, the image is also written to a file from which an operator can restore all keys.
+    if has_forked || copy.has_settings_missing_in(fresh) { copy.image() } else { copy.image_above(fresh) }
 }
 
 /// What shows that `fresh` does not follow from `known`, although no operator has decided so: another etcd, or one that was restored from a
 /// backup. `snapshot_end`: it is known to be restored from a snapshot that ends there, and no broker has noted that in it yet.
-pub fn contradiction(
+pub(super) fn contradiction(
     known: &ClusterImage,
     fresh: &ClusterImage,
     snapshot_end: Option<i64>,
@@ -128,6 +150,17 @@ impl ClusterValue {
     /// The position at `revision` in the metadata that has this record.
     pub const fn position(&self, revision: i64) -> Position {
         Position { generation: self.restore_generation, restored_revision: self.restored_revision, revision }
+    }
+
+    /// An image without keys, at `revision` of the metadata that has this record.
+    pub(in crate::metadata) fn outline(&self, revision: i64) -> ClusterImage {
+        ClusterImage {
+            cluster_id: self.cluster_id.as_str().into(),
+            restore_generation: self.restore_generation,
+            restored_revision: self.restored_revision,
+            revision,
+            ..ClusterImage::default()
+        }
     }
 
     /// Notes that the metadata continues these states, or that an operator has seen how it differs from them.
@@ -220,7 +253,7 @@ mod tests {
             let (fresh, mut etcd) = (self.at(100), self.clone());
             let defaults = [("retention.ms", "1000"), ("cleanup.policy", "delete")]
                 .map(|(key, value)| (key.into(), value.into()));
-            let lost = Fork::in_history(known, &fresh).map(|fork| fork.lost(known, &fresh, &defaults.into()));
+            let lost = lost_in_restore(known, &fresh, false, &defaults.into());
             let changes = held::hold(&Keys::under(""), (known, &fresh), &lost.unwrap_or_default(), "a file");
             let name = |key: &[u8]| String::from_utf8(key[1..].to_vec()).unwrap();
             for operation in changes.into_iter().flat_map(|change| change.operations) {
@@ -324,6 +357,20 @@ mod tests {
     }
 
     #[test]
+    fn broker_that_has_refused_a_rollback_distrusts_a_higher_revision_in_the_history() {
+        let (older, seen) = &harmful_losses()[0];
+        let lost = |etcd: &Etcd, has_refused| {
+            lost_in_restore(&seen.at(30), &etcd.at(100), has_refused, &TopicDefaults::new())
+                .map(|lost| lost.len())
+        };
+        let restored = older.restored(40);
+        assert_eq!([lost(&restored, false), lost(&restored, true)], [None, Some(1)]);
+
+        let confirmed = restored.with(CONFIG, 50, config("retention.ms", "5"));
+        assert_eq!(lost(&confirmed, true), Some(0));
+    }
+
+    #[test]
     fn restored_values_that_keep_more_are_not_held() {
         let with = |revision, ms| Etcd::new().with(CONFIG, revision, config("retention.ms", ms));
         for (backup, seen) in
@@ -331,6 +378,13 @@ mod tests {
         {
             assert!(backup.restored(20).held_by(&seen.at(30)).at(101).held.is_empty());
         }
+    }
+
+    #[test]
+    fn defaults_are_not_held_for_a_topic_that_the_broker_lacks() {
+        let backup = Etcd::new().with(CONFIG, 20, config("cleanup.policy", "compact"));
+        let known = Etcd::new().without(TOPIC).without("topics/name/t").at(30);
+        assert_eq!(backup.restored(20).held_by(&known).at(101).configs, backup.at(20).configs);
     }
 
     #[test]

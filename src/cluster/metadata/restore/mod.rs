@@ -1,5 +1,10 @@
 //! Detects that etcd was rolled back to an earlier state, and prevents the loss of records that could follow.
+//!
+//! Read first: `continuity`, which decides.
 
+pub(super) mod continuity;
 pub(super) mod detection;
 pub mod held;
 pub(super) mod history;
+pub(super) mod last_write;
+mod refusal;

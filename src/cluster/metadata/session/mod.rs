@@ -216,6 +216,10 @@ impl Session {
         self.wake.notify_one();
     }
 
+    pub fn refusal(&self) -> Option<MetadataError> {
+        self.refusal.lock().clone()
+    }
+
     /// Whether the state of etcd is refused.
     pub fn is_refused(&self) -> bool {
         self.refused.load(Ordering::Acquire)

@@ -10,12 +10,13 @@ use super::{Session, deadline_of};
 use crate::metadata::error::MetadataError;
 use crate::metadata::etcd::client::Connector;
 use crate::metadata::features;
+use crate::metadata::image::ClusterImage;
 use crate::metadata::image::apply::from_snapshot;
-use crate::metadata::keys::UNFINISHED;
 use crate::metadata::keys::{AutoIdValue, BrokerImage, BrokerLastValue, ClusterValue, Key, Keys, Record};
 use crate::metadata::options::MetadataOptions;
+use crate::metadata::restore::continuity::{Continuity, Evidence, classify};
 use crate::metadata::restore::detection::{self, RestoreSigns};
-use crate::metadata::restore::history::{self, contradiction};
+use crate::metadata::restore::history;
 use crate::metadata::state_file::{PersistedSession, StateFile};
 use crate::metadata::txn::builders::{self, ClusterKey};
 use crate::metadata::txn::{Outcome, Stored};
@@ -175,11 +176,10 @@ impl Registrar {
             }
             // After the check of the cluster id: revisions of another cluster's etcd cannot be compared.
             let seen = seen.revision_in(record.value.restore_generation);
-            let older = (now < seen).then_some(MetadataError::RolledBack { seen, now });
-            if let Some(error) = older.clone().filter(|_| !accepts_older) {
-                return Err(error);
+            if now < seen && !accepts_older {
+                return Err(MetadataError::RolledBack { seen, now });
             }
-            if self.first && self.note_restore(&record.value, now, older.is_some()).await? {
+            if self.first && self.note_restore(&record.value, now).await? {
                 continue;
             }
             if self.options.accept_rollback {
@@ -206,56 +206,68 @@ impl Registrar {
         Ok(ClusterKey::Absent(Record::new(value)))
     }
 
-    /// Checks for signs that etcd was restored from a backup since this broker's last run. Returns whether the cluster's record, which was
-    /// `cluster` at `revision`, has changed.
-    async fn note_restore(
-        &self,
-        cluster: &ClusterValue,
-        revision: i64,
-        mut is_older: bool,
-    ) -> Result<bool, MetadataError> {
-        if cluster.restored_revision == UNFINISHED {
-            return Err(MetadataError::BeingReplaced);
-        }
-        let (last_run, accepts_older) = (&self.last_run, self.options.accept_rollback);
-        let mut signs = RestoreSigns { revision, lead: self.connector.raft_lead().await?, snapshot_end: 0 };
+    /// Acts on whether etcd continues this broker's last run. Returns whether the cluster's record, which was `cluster` at `revision`, has
+    /// changed.
+    async fn note_restore(&self, cluster: &ClusterValue, revision: i64) -> Result<bool, MetadataError> {
+        let seen = self.state_file.state();
+        let position = cluster.position(revision);
+        let last_write = self.connector.find_write(&self.keys, seen.last_write_before(position));
+        let (last_write, lead) = tokio::try_join!(last_write, self.connector.raft_lead())?;
+        let mut signs = RestoreSigns { revision, lead, snapshot_end: 0 };
         let was_restored = signs.was_restored(cluster);
-        let is_known =
-            cluster.position(0).restore() != (last_run.restore_generation, last_run.restored_revision);
-        if was_restored || is_known || accepts_older {
+
+        // Without a sign of a restore, the start needs no keys. The watch compares them when it has read them.
+        let mut known = seen.outline();
+        let mut fresh = cluster.outline(revision);
+        let mut refusal = seen.refusal_in(position.generation);
+        if was_restored || position.restore() != known.position().restore() || self.options.accept_rollback {
             self.session.set_after_restore();
-            let lost = self.compare_copy(&mut signs, was_restored).await?;
-            is_older |= lost.is_some();
-            if let Some(error) = lost.filter(|_| !accepts_older) {
-                return Err(error);
+            if let Some(images) = self.read_copy_and_keys(&mut signs, was_restored).await? {
+                // The copy may be some seconds behind.
+                let seen = seen.revision_in(position.generation);
+                refusal = refusal
+                    .or((revision < seen).then_some(MetadataError::RolledBack { seen, now: revision }));
+                (known, fresh) = images;
             }
         }
-        let next = if is_older {
-            Some(signs.accept(cluster, last_run.restore_generation, self.options.clock.now_ms()))
-        } else {
-            signs.next(cluster)
+
+        let snapshot_end = was_restored.then_some(signs.snapshot_end);
+        let evidence =
+            Evidence { snapshot_end, last_write, refusal, accepts_rollback: self.options.accept_rollback };
+        let next = match classify(&known, &fresh, &evidence) {
+            Continuity::Refused(error) => return Err(error),
+            Continuity::Accepted => {
+                Some(signs.accept(cluster, seen.restore_generation, self.options.clock.now_ms()))
+            }
+            Continuity::Continues
+            | Continuity::LacksSettings(_)
+            | Continuity::Restored
+            | Continuity::Replaced => signs.next(cluster),
         };
+
         let Some(next) = next else { return Ok(false) };
         self.connector.change_cluster(&self.keys, |now| (now == cluster).then_some(next)).await?;
         Ok(true)
     }
 
-    /// Finds a change that this broker's copy of the metadata has and etcd lacks, and completes `signs`.
-    async fn compare_copy(
+    /// Reads this broker's copy of the metadata and the keys in etcd, and completes `signs`. `None` if there is no copy.
+    async fn read_copy_and_keys(
         &self,
         signs: &mut RestoreSigns,
         was_restored: bool,
-    ) -> Result<Option<MetadataError>, MetadataError> {
+    ) -> Result<Option<(ClusterImage, ClusterImage)>, MetadataError> {
         let all = load(&self.connector, &self.keys).await?;
         let copy = detection::copy_in(&self.options.state_dir);
         let revisions = all.entries.iter().map(|entry| entry.mod_revision);
         let seen = copy.as_ref().map_or(0, |copy| copy.revision);
         signs.snapshot_end = signs.lead.map_or(0, |lead| lead.snapshot_end(revisions, seen));
+
         let fresh = from_snapshot(&self.keys, &all.entries, all.revision).image;
-        Ok(copy.and_then(|copy| {
-            let snapshot_end = was_restored.then_some(signs.snapshot_end);
-            contradiction(&history::to_compare(copy, &fresh, was_restored), &fresh, snapshot_end)
-        }))
+        Ok(copy.map(|copy| (history::to_compare(copy, &fresh, was_restored), fresh)))
+    }
+
+    pub async fn note_refusal(&self, error: &MetadataError) {
+        self.connector.note_refusal(&self.keys, &self.state_file, error).await;
     }
 
     /// Checks the cluster, then takes an automatic node id for a broker that has none.

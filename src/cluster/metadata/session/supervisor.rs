@@ -95,6 +95,7 @@ impl Supervisor {
                     return Ok(epoch);
                 }
                 Err(error) => {
+                    self.registrar.note_refusal(&error).await;
                     wait.failed(error)?;
                     if self.closing.is_cancelled() {
                         return Err(MetadataError::Closed);
@@ -182,6 +183,7 @@ impl Supervisor {
                 self.registrar.connector.reset();
                 if self.suspicions >= STALE_READS_MAX {
                     self.suspicions = 0;
+                    self.registrar.note_refusal(&error).await;
                     self.session.refuse(error);
                 }
                 RETRY

@@ -52,6 +52,18 @@ impl<'i> PartitionRef<'i> {
         let mut value = image.partition_record(topic, partition)?;
         let read = value.value.partition_epoch;
         edit(&mut value.value);
+
+        // Another program may have written the earlier record.
+        let before = image.partition(topic, partition)?;
+        if cfg!(debug_assertions) && before.broken_invariant().is_none() {
+            let after = &value.value;
+            debug_assert_eq!(after.broken_invariant(), None, "{after:?}");
+            debug_assert!(after.leader_epoch >= before.leader_epoch, "the leader epoch goes back: {after:?}");
+            debug_assert!(
+                after.unclean_epoch >= before.unclean_epoch,
+                "an unclean election is forgotten: {after:?}"
+            );
+        }
         Some(PartitionChange { topic, partition, read, topic_revision, value, preconditions })
     }
 }

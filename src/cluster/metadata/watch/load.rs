@@ -25,12 +25,8 @@ pub struct Snapshot {
 ///
 /// Errors: [`CallError`]; also if the revision was compacted before the last page was read.
 pub async fn load(connector: &Connector, keys: &Keys) -> Result<Snapshot, CallError> {
-    load_at(connector, keys, 0).await
-}
-
-/// Reads all keys of the cluster as they were at `revision`; 0: at the newest one.
-pub async fn load_at(connector: &Connector, keys: &Keys, revision: i64) -> Result<Snapshot, CallError> {
-    let (mut pages, mut entries) = (Pages::new(connector, keys, revision), Vec::new());
+    let mut pages = Pages::new(connector, keys, 0);
+    let mut entries = Vec::new();
     while let Some(page) = pages.next().await? {
         entries.extend(page);
     }

@@ -39,7 +39,8 @@ use super::keys::Key;
 use super::options::MetadataOptions;
 use super::outage::Traffic;
 use super::restore::detection::{self, RestoreSigns};
-use super::restore::history;
+use super::restore::last_write::LastWrite;
+use super::restore::{continuity, history};
 use super::state_file::StateFile;
 use crate::types::mutation::{Mutation, mutated};
 use crate::types::task;
@@ -142,22 +143,26 @@ impl ImageWatcher {
 
     /// Reads all keys and publishes the image.
     async fn reload(&mut self) -> Result<(), String> {
-        let fresh = self.read_all().await?;
+        let (fresh, last_write) = self.read_all().await?;
         // Not the highest one: an operator may have accepted an older state.
         self.context.cell.confirmed.store(fresh.revision, Ordering::Release);
+        self.state_file.note(&fresh, |state| {
+            state.last_write = last_write;
+            state.has_refused_rollback = false;
+        });
         self.publish(Arc::new(fresh));
         Ok(())
     }
 
     /// Reads all keys until nothing has to be written about a restore.
-    async fn read_all(&mut self) -> Result<ClusterImage, String> {
+    async fn read_all(&mut self) -> Result<(ClusterImage, Option<LastWrite>), String> {
         loop {
             let present = self.context.cell.image();
             // With many topics, this takes as long as the read.
             let state_dir = self.options.state_dir.clone();
             let copy =
                 (present.revision == 0).then(|| task::spawn_blocking(move || detection::copy_in(&state_dir)));
-            let (Applied { image, anomalies }, revisions) =
+            let (Applied { image, anomalies }, revisions, last_write) =
                 self.load(&present).await.map_err(|error| error.to_string())?;
             let lead = self.context.connector.raft_lead().await.map_err(|error| error.to_string())?;
             let is_restored = self.is_restored(lead, image.raft_lead);
@@ -172,7 +177,7 @@ impl ImageWatcher {
             // This broker may have written to the restored etcd already, at a revision that it has seen before.
             let snapshot_end = lead.map_or(0, |lead| lead.snapshot_end(revisions.revisions(), 0));
             let signs = RestoreSigns { revision: image.revision, lead, snapshot_end };
-            if self.follow_restore(&known, &image, signs).await? {
+            if self.follow_restore(&known, &image, signs).await.map_err(|error| error.to_string())? {
                 continue;
             }
             if self.context.session.is_refused() {
@@ -183,17 +188,22 @@ impl ImageWatcher {
             self.last_read = tokio::time::Instant::now();
             self.raft_lead = lead.map(|lead| lead.at_least);
             self.report(anomalies);
-            return Ok(image);
+            return Ok((image, last_write));
         }
     }
 
     /// Builds the image page by page: all entries together would need more memory than the image.
-    async fn load(&self, known: &ClusterImage) -> Result<(Applied, KeyRevisions), CallError> {
+    async fn load(
+        &self,
+        known: &ClusterImage,
+    ) -> Result<(Applied, KeyRevisions, Option<LastWrite>), CallError> {
         let mut pages = Pages::new(&self.context.connector, &self.context.keys, 0);
         let (mut loading, mut revisions) = (Loading::new(&self.context.keys, known), KeyRevisions::default());
+        let mut last_write = None;
         let mut next = pages.next().await?;
         while let Some(page) = next {
             revisions.note(&page);
+            LastWrite::note(&mut last_write, &self.context.keys, &page);
             // The page is applied in steps, so that the request for the next page is sent and etcd works on it meanwhile.
             let add = async {
                 let mut entries = page.into_iter().peekable();
@@ -205,7 +215,7 @@ impl ImageWatcher {
             next = tokio::join!(pages.next(), add).0?;
         }
         revisions.revision = pages.revision;
-        Ok((loading.finish(pages.revision), revisions))
+        Ok((loading.finish(pages.revision), revisions, last_write))
     }
 
     async fn follow_until_reload(&mut self) {
@@ -293,7 +303,7 @@ impl ImageWatcher {
                         delivery.received(last.max(progress));
                         quiet.reset();
                         if !self.advance(&events, progress) {
-                            return End::Reload("the metadata was restored from a backup");
+                            return End::Reload("the metadata was restored from a backup, or deleted");
                         }
                     }
                     Err(end) => return end,
@@ -329,6 +339,9 @@ impl ImageWatcher {
                 },
                 _ = remember.tick() => self.state_file.update_soon(|_| ()).await,
                 _ = delivers.tick() => {
+                    if !self.state_file.has_last_write() {
+                        remember.reset_immediately();
+                    }
                     if let Err(why) = self.check_delivery(&mut delivery, &mut requests, reached).await {
                         return End::Stream(why);
                     }
@@ -361,22 +374,25 @@ impl ImageWatcher {
         Ok(())
     }
 
-    /// Publishes one new image for one batch of events. Returns false instead if they begin a restore, which must be compared as a whole.
+    /// Publishes one new image for one batch of events. Returns false instead if they begin a restore, or delete keys that brokers never delete.
     fn advance(&mut self, events: &[KeyEvent], progress: i64) -> bool {
-        let image = self.context.cell.image();
-        if events.is_empty() && progress <= image.revision {
+        let known = self.context.cell.image();
+        if events.is_empty() && progress <= known.revision {
             return true;
         }
-        let restore = image.position().restore();
+
         let mut revisions = self.revisions.lock();
-        revisions.note(events.iter().filter(|event| event.mod_revision > image.events_revision));
-        let Applied { image, anomalies } = apply(&self.context.keys, &image, events, progress);
+        revisions.note(events.iter().filter(|event| event.mod_revision > known.events_revision));
+        let Applied { image, anomalies } = apply(&self.context.keys, &known, events, progress);
         revisions.revision = image.revision;
         drop(revisions);
-        if image.position().restore() != restore {
+        if continuity::is_in_doubt(&known, &image) {
             return false;
         }
+
         self.report(anomalies);
+        self.state_file
+            .note(&image, |state| LastWrite::note(&mut state.last_write, &self.context.keys, events));
         self.publish(Arc::new(image));
         true
     }
@@ -390,7 +406,6 @@ impl ImageWatcher {
 
     fn publish(&self, image: Arc<ClusterImage>) {
         self.context.counters.lock().images += 1;
-        self.state_file.note(&image);
         self.context.cell.publish(Arc::clone(&image));
         self.context.session.observe(&image);
     }

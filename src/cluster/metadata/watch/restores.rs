@@ -4,25 +4,25 @@ use std::sync::Arc;
 
 use ketcd_base::warn;
 
-use super::{ImageWatcher, load};
+use super::ImageWatcher;
+use crate::metadata::backup::difference::{self, Difference};
 use crate::metadata::backup::{Backup, FILE_NAME};
 use crate::metadata::error::MetadataError;
 use crate::metadata::etcd::call_error::CallError;
 use crate::metadata::image::ClusterImage;
-use crate::metadata::image::apply::from_later_snapshot;
-use crate::metadata::image::compare::differences;
-use crate::metadata::keys::{ClusterValue, Key, UNFINISHED};
+use crate::metadata::keys::{ClusterValue, Key};
+use crate::metadata::restore::continuity::{Continuity, Evidence, classify};
 use crate::metadata::restore::detection::{IndexAheadOfRevision, RestoreSigns, STALE_READS_MAX};
 use crate::metadata::restore::held;
-use crate::metadata::restore::history::{Fork, contradiction};
+use crate::metadata::restore::history;
+use crate::metadata::restore::last_write::InHistory;
 use crate::metadata::txn::Outcome;
 use crate::sys::files::small_file;
-use crate::types::mutation::{Mutation, mutated};
 use crate::types::task;
 
 impl ImageWatcher {
-    /// Decides whether `fresh` may follow `known`, and writes to etcd what other brokers must know of a restore. Returns whether etcd has to
-    /// be read again.
+    /// Acts on whether `fresh` continues `known`, and writes to etcd what other brokers must know of a restore. Returns whether etcd has to be
+    /// read again.
     ///
     /// Errors: why `fresh` is refused, or the error of a call to etcd.
     pub(super) async fn follow_restore(
@@ -30,40 +30,72 @@ impl ImageWatcher {
         known: &Arc<ClusterImage>,
         fresh: &ClusterImage,
         signs: RestoreSigns,
-    ) -> Result<bool, String> {
-        if fresh.restored_revision == UNFINISHED {
-            return Err(self.suspect(MetadataError::BeingReplaced));
-        }
-        if fresh.restore_generation > known.restore_generation && fresh.cluster_id == known.cluster_id {
-            // An operator has decided which metadata counts.
-            self.context.session.set_after_restore();
-            return self.hold_safer_values(known, fresh).await.map_err(|error| error.to_string());
-        }
-        let is_restored = self.is_restored(signs.lead, fresh.raft_lead);
-        let lost = contradiction(known, fresh, is_restored.then_some(signs.snapshot_end));
-        let accepts = self.options.accept_rollback;
-        if let Some(error) = lost.clone().filter(|_| !accepts && !mutated(Mutation::E13Believes)) {
-            return Err(self.suspect(error));
-        }
-        self.check_if_refused(known).await?;
-        let is_older = accepts && lost.is_some_and(|error| error.is_older_etcd());
-        if !is_restored && !is_older {
-            return Ok(false);
-        }
-        self.context.session.set_after_restore();
-        let now = self.context.clock.now_ms();
-        let next = |cluster: &ClusterValue| match is_older {
-            // Another broker was first.
-            _ if cluster.position(0).restore() != fresh.position().restore() => Some(cluster.clone()),
-            true => Some(signs.accept(cluster, known.restore_generation, now)),
-            // The comparison has shown that the snapshot lacks nothing of `known`.
-            false if known.position().restore() == fresh.position().restore() => {
-                RestoreSigns { snapshot_end: signs.snapshot_end.max(known.revision), ..signs }.next(cluster)
-            }
-            false => signs.next(cluster),
+    ) -> Result<bool, MetadataError> {
+        let seen = self.state_file.state();
+        let last_write = seen.last_write_before(fresh.position());
+        let evidence = Evidence {
+            snapshot_end: self.is_restored(signs.lead, fresh.raft_lead).then_some(signs.snapshot_end),
+            last_write: self.context.connector.find_write(&self.context.keys, last_write).await?,
+            refusal: self.context.session.refusal().or_else(|| seen.refusal_in(fresh.restore_generation)),
+            accepts_rollback: self.options.accept_rollback,
         };
-        let changed = self.context.connector.change_cluster(&self.context.keys, next).await;
-        changed.map_err(|error| error.to_string())
+
+        match classify(known, fresh, &evidence) {
+            Continuity::Continues => Ok(false),
+            Continuity::LacksSettings(keys) => {
+                let mut lost = difference::between(known, fresh, &self.options.topic_defaults);
+                lost.retain(|one| one.harm.is_some() && keys.contains(&one.key));
+                lost.iter_mut().for_each(|one| one.what.push_str(", because its key was deleted in etcd"));
+                self.hold(known, fresh, &lost).await?;
+                Ok(!lost.is_empty())
+            }
+            Continuity::Restored => {
+                // The comparison has shown that the snapshot lacks nothing of `known`.
+                let common =
+                    if known.position().restore() == fresh.position().restore() { known.revision } else { 0 };
+                let signs = RestoreSigns { snapshot_end: signs.snapshot_end.max(common), ..signs };
+                self.mark_restored(fresh, |cluster| signs.next(cluster)).await
+            }
+            Continuity::Accepted => {
+                let now = self.context.clock.now_ms();
+                self.mark_restored(fresh, |cluster| {
+                    Some(signs.accept(cluster, known.restore_generation, now))
+                })
+                .await
+            }
+            Continuity::Replaced => {
+                self.context.session.set_after_restore();
+                self.hold_safer_values(known, fresh).await
+            }
+            Continuity::Refused(error) => {
+                let may_be_right = fresh.cluster_id == known.cluster_id
+                    && matches!(error, MetadataError::ClusterIdMismatch { .. });
+                if may_be_right && self.logged.insert(error.to_string()) {
+                    warn!(
+                        "the state of etcd is still refused, because its history cannot be read: if it is the right etcd, restart this broker"
+                    );
+                }
+                self.suspect(&error).await;
+                Err(error)
+            }
+        }
+    }
+
+    /// Changes the cluster's record of `fresh`, unless another broker was first. Returns whether etcd has to be read again.
+    async fn mark_restored(
+        &self,
+        fresh: &ClusterImage,
+        mark: impl FnOnce(&ClusterValue) -> Option<ClusterValue>,
+    ) -> Result<bool, MetadataError> {
+        self.context.session.set_after_restore();
+        let next = |cluster: &ClusterValue| {
+            if cluster.position(0).restore() == fresh.position().restore() {
+                mark(cluster)
+            } else {
+                Some(cluster.clone())
+            }
+        };
+        self.context.connector.change_cluster(&self.context.keys, next).await
     }
 
     /// Whether etcd was restored from a backup since the last full read, or since its cluster's record got the lead `stored`. After an earlier
@@ -75,12 +107,16 @@ impl ImageWatcher {
     /// Asks etcd for signs of a restore that the image lacks. Returns its revision if there is none.
     pub(super) async fn revision_unless_restored(&self) -> Result<Option<i64>, CallError> {
         let read = self.context.connector.read(self.context.keys.bytes(&Key::Cluster));
-        let ((stored, revision), lead) = tokio::try_join!(read, self.context.connector.raft_lead())?;
+        let seen = self.state_file.state();
+        let last_write = self.context.connector.find_write(&self.context.keys, seen.last_write.as_ref());
+        let ((stored, revision), lead, last_write) =
+            tokio::try_join!(read, self.context.connector.raft_lead(), last_write)?;
 
         let cluster =
             stored.and_then(|stored| stored.decode::<ClusterValue>().ok()).map(|record| record.value);
         let restore = self.context.cell.image().position().restore();
         let is_restored = cluster.as_ref().is_some_and(|cluster| cluster.position(0).restore() != restore)
+            || matches!(last_write, InHistory::Missing { .. })
             || self.is_restored(lead, cluster.and_then(|cluster| cluster.raft_lead));
         Ok((!is_restored).then_some(revision))
     }
@@ -92,11 +128,34 @@ impl ImageWatcher {
         known: &Arc<ClusterImage>,
         fresh: &ClusterImage,
     ) -> Result<bool, MetadataError> {
-        let Some(fork) = Fork::in_history(known, fresh).filter(|_| !mutated(Mutation::E16NotHeld)) else {
+        let has_refused = self.state_file.state().has_refused_rollback;
+        let Some(lost) = history::lost_in_restore(known, fresh, has_refused, &self.options.topic_defaults)
+        else {
             return Ok(false);
         };
-        let (connector, keys) = (&self.context.connector, &self.context.keys);
-        let lost = fork.lost(known, fresh, &self.options.topic_defaults);
+        if !self.hold(known, fresh, &lost).await? {
+            return Ok(true);
+        }
+        self.state_file.update_soon(|state| state.has_refused_rollback = false).await;
+
+        // Brokers that know no more than this one skip the comparison, so they override no value that an operator has confirmed since.
+        let compared = |cluster: &ClusterValue| {
+            let mut next = cluster.clone();
+            next.continues(
+                (cluster.restore_generation == fresh.restore_generation).then(|| known.position()),
+            );
+            Some(next)
+        };
+        self.context.connector.change_cluster(&self.context.keys, compared).await
+    }
+
+    /// Keeps `known` in a file, and writes the safer values of what is `lost`. Returns false if another broker has changed one of the keys.
+    async fn hold(
+        &self,
+        known: &Arc<ClusterImage>,
+        fresh: &ClusterImage,
+        lost: &[Difference],
+    ) -> Result<bool, MetadataError> {
         let path = self.options.state_dir.join(format!("{FILE_NAME}.{}", known.revision));
         let source =
             format!("{} (on broker {})", path.display(), self.context.session.broker().unwrap_or_default());
@@ -111,51 +170,22 @@ impl ImageWatcher {
                 warn!(%error, "the newer metadata cannot be kept in a file");
             }
         }
-        for change in held::hold(keys, (known, fresh), &lost, &source) {
-            if !matches!(connector.submit(change).await?, Outcome::Applied { .. }) {
-                return Ok(true);
+
+        for change in held::hold(&self.context.keys, (known, fresh), lost, &source) {
+            if !matches!(self.context.connector.submit(change).await?, Outcome::Applied { .. }) {
+                return Ok(false);
             }
         }
-        // Brokers that know no more than this one skip the comparison, so they override no value that an operator has confirmed since.
-        let compared = |cluster: &ClusterValue| {
-            let mut next = cluster.clone();
-            next.continues(
-                (cluster.restore_generation == fresh.restore_generation).then(|| known.position()),
-            );
-            Some(next)
-        };
-        connector.change_cluster(keys, compared).await
-    }
-
-    /// After a refusal, checks that this etcd once had exactly the state that this broker knows. An etcd restored from a backup may have
-    /// reached the same revision since, but with other changes.
-    async fn check_if_refused(&mut self, known: &ClusterImage) -> Result<(), String> {
-        if !self.context.session.is_refused() {
-            return Ok(());
-        }
-        let (connector, keys) = (&self.context.connector, &self.context.keys);
-        let then = load::load_at(connector, keys, known.revision).await;
-        let why = match then.map(|then| from_later_snapshot(keys, known, &then.entries, known.revision)) {
-            Ok(then) => match differences(&then.image, known) {
-                0 => return Ok(()),
-                found => format!("its history differs in {found} entries"),
-            },
-            Err(error) => format!("its history cannot be read: {error}"),
-        };
-        if self.logged.insert(why.clone()) {
-            warn!(why, "the state of etcd is still refused: if it is the right etcd, restart this broker");
-        }
-        Err(why)
+        Ok(true)
     }
 
     /// Refuses this etcd if it returned an older state too often. Another endpoint is asked next: only one may be wrong.
-    fn suspect(&mut self, error: MetadataError) -> String {
+    async fn suspect(&mut self, error: &MetadataError) {
         self.context.connector.reset();
-        let why = error.to_string();
         self.suspicions += 1;
         if self.suspicions >= STALE_READS_MAX {
-            self.context.session.refuse(error);
+            self.context.connector.note_refusal(&self.context.keys, &self.state_file, error).await;
+            self.context.session.refuse(error.clone());
         }
-        why
     }
 }

@@ -81,6 +81,15 @@ pub struct Now {
     pub wall_ms: Millis,
     /// Monotonic clock in milliseconds: for sessions and deadlines.
     pub elapsed_ms: Millis,
+    /// How much earlier than `wall_ms` it may be, while the clocks of the brokers differ or have jumped.
+    pub uncertainty_ms: Millis,
+}
+
+impl Now {
+    /// The time by which offsets and transactional ids expire (rule S15).
+    pub const fn earliest_ms(self) -> Millis {
+        self.wall_ms.saturating_sub(self.uncertainty_ms)
+    }
 }
 
 /// What a step does to a transaction in the partition of the shard.

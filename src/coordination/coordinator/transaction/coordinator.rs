@@ -24,6 +24,7 @@ impl From<&TransactionConfig> for RuntimeOptions {
             ("compression.type", "uncompressed".to_owned()),
             ("segment.bytes", config.state_log_segment_bytes.to_string()),
             ("min.insync.replicas", config.state_log_min_isr.to_string()),
+            ("unclean.leader.election.enable", false.to_string()),
         ];
         Self {
             name: "transaction",

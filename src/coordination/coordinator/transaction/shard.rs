@@ -225,7 +225,7 @@ impl TransactionShard {
 
     /// Removes ids that were not used for `transactional.id.expiration.ms`.
     fn expire(&mut self, context: &mut Context<'_>) {
-        let before = context.now.wall_ms.saturating_sub(context.settings.id_expiration_ms);
+        let before = context.now.earliest_ms().saturating_sub(context.settings.id_expiration_ms);
         let is_unused = |transaction: &Transaction| {
             transaction.state != State::Ongoing && !transaction.is_ending() && transaction.updated_ms < before
         };

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::topics::TOPIC_PARTITIONS_MAX;
 use super::{Admin, undelete};
 use crate::broker::errors::ApiError;
 use crate::broker::strays::extent_of;
@@ -61,7 +62,10 @@ impl Admin {
                 "broker {broker} has the logs open as {old:?}: restart it, or adopt them under that name"
             )));
         }
-        Ok((id, adopt(&strays)?))
+        // A partition has set records aside only if its leader lacked some.
+        let are_partial = strays.iter().all(|(_, stray)| stray.set_aside_ms.is_some())
+            || before.topics.contains_key(&id.of_strays());
+        Ok((id, adopt(&strays, are_partial)?))
     }
 
     /// Enables tiering for adopted logs whose earlier records are in the bucket, unless `configs` decide that. Otherwise those records would
@@ -94,16 +98,22 @@ fn ended_session(before: &ClusterImage, after: &ClusterImage) -> Option<String> 
     Some(format!("the session of broker {} ended during the search for logs: try again", ended.id))
 }
 
-/// Places each partition on the brokers that have a copy of it.
-fn adopt(strays: &[&(BrokerId, StrayLog)]) -> Result<Adoption, ApiError> {
+/// Places each partition on the brokers that have a copy of it. If the logs `are_partial`, a partition without a copy begins empty.
+fn adopt(strays: &[&(BrokerId, StrayLog)], are_partial: bool) -> Result<Adoption, ApiError> {
     let mut copies: BTreeMap<i32, BTreeMap<BrokerId, Extent>> = BTreeMap::new();
     for (broker, stray) in strays {
         let extent =
             copies.entry(stray.partition).or_default().entry(*broker).or_insert_with(|| extent_of(stray));
         *extent = extent_of(stray).max(*extent);
     }
-    if copies.is_empty() {
+    let Some((last, brokers)) = copies.last_key_value().map(|(last, brokers)| (*last, brokers.clone()))
+    else {
         return Err(ApiError::invalid("no registered broker has logs of this topic id"));
+    };
+    if are_partial {
+        for partition in 0..last.min(TOPIC_PARTITIONS_MAX) {
+            copies.entry(partition).or_insert_with(|| brokers.clone());
+        }
     }
     if let Some(missing) = (0..).zip(copies.keys()).find(|(expected, found)| expected != *found) {
         return Err(ApiError::invalid(format!(
@@ -146,6 +156,7 @@ mod tests {
             end_offset: Offset::new(end).unwrap(),
             is_open: false,
             is_of_deleted_topic: false,
+            set_aside_ms: None,
         };
         (BrokerId(broker), log)
     }
@@ -162,7 +173,7 @@ mod tests {
     #[test]
     fn broker_with_newest_epoch_and_then_longest_log_leads() {
         let strays = [stray(1, 0, 4, 10), stray(2, 0, 5, 7), stray(3, 0, 5, 8), stray(3, 0, 2, 90)];
-        let adoption = adopt(&all(&strays)).unwrap();
+        let adoption = adopt(&all(&strays), false).unwrap();
         assert_eq!(assignment(&adoption), [[3, 2, 1]]);
         assert_eq!(adoption.leader_epoch, LeaderEpoch(6));
     }
@@ -171,7 +182,7 @@ mod tests {
     fn brokers_with_equal_copies_share_leaderships() {
         let strays: Vec<_> =
             (0..4).flat_map(|partition| [1, 2].map(|broker| stray(broker, partition, 0, 5))).collect();
-        assert_eq!(assignment(&adopt(&all(&strays)).unwrap()), [[1, 2], [2, 1], [1, 2], [2, 1]]);
+        assert_eq!(assignment(&adopt(&all(&strays), false).unwrap()), [[1, 2], [2, 1], [1, 2], [2, 1]]);
     }
 
     #[test]
@@ -187,8 +198,8 @@ mod tests {
 
     #[test]
     fn topic_with_missing_partition_is_not_adopted() {
-        assert!(adopt(&[]).is_err());
-        let refused = adopt(&all(&[stray(1, 0, 0, 1), stray(1, 2, 0, 1)])).unwrap_err();
+        assert!(adopt(&[], true).is_err());
+        let refused = adopt(&all(&[stray(1, 0, 0, 1), stray(1, 2, 0, 1)]), false).unwrap_err();
         assert!(refused.to_string().contains("partition 1"), "{refused}");
     }
 }

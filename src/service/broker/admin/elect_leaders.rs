@@ -1,5 +1,6 @@
 //! Elections that an operator requests (ElectLeaders, KIP-460).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,13 +8,15 @@ use ketcd_base::warn;
 
 use super::Admin;
 use super::reassignments::find_partition;
-use crate::broker::election::after_restore::report::LogReports;
+use crate::broker::context::partitions::PartitionId;
+use crate::broker::election::by_logs;
 use crate::broker::errors::ApiError;
 use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaEntry};
 use crate::metadata::txn::partition_ref::PartitionRef;
 use crate::metadata::txn::partitions::{PartitionChange, Precondition};
 use crate::protocol::error::ErrorCode;
 use crate::replication::election::{self, ElectionRules};
+use crate::replication::restored::ComparedLogs;
 use crate::replication::{members, reassignment, restored};
 use crate::telemetry::events;
 use crate::telemetry::labels::ElectionLabel;
@@ -24,7 +27,7 @@ use crate::types::BrokerId;
 pub enum ElectionKind {
     /// Elect the preferred replica, if it is in sync.
     Preferred,
-    /// Elect any live replica for a partition without a leader: records may be lost.
+    /// Elect the live replica with the most complete log for a partition without a leader: records may be lost.
     Unclean,
 }
 
@@ -46,8 +49,10 @@ impl Admin {
         who: &str,
     ) -> Vec<Result<(), ApiError>> {
         let image = self.cx.image();
-        let is_restored = kind == ElectionKind::Unclean && image.restored_revision > 0;
-        let logs = if is_restored { self.restore.reports(&image).await } else { LogReports::default() };
+        let logs = match kind {
+            ElectionKind::Preferred => BTreeMap::new(),
+            ElectionKind::Unclean => self.logs_to_compare(&image, requests).await,
+        };
         let decide = |image: &ClusterImage, request: &ElectionRequest| {
             self.decide_election(image, kind, request, &logs).map(Some)
         };
@@ -74,12 +79,39 @@ impl Admin {
         outcomes.into_iter().map(|outcome| outcome.map(drop)).collect()
     }
 
+    /// What the brokers report now about the requested partitions that have no leader.
+    async fn logs_to_compare(
+        &self,
+        image: &Arc<ClusterImage>,
+        requests: &[ElectionRequest],
+    ) -> BTreeMap<PartitionId, ComparedLogs> {
+        let mut restored = Vec::new();
+        let mut others = Vec::new();
+        for request in requests {
+            let Ok((topic, state)) = find_partition(image, &request.topic, request.partition) else {
+                continue;
+            };
+            if members::waits_for_logs(image, topic, state) {
+                restored.push((topic.id, request.partition));
+            } else if election::is_leaderless(image, state) {
+                others.push((topic.id, request.partition));
+            }
+        }
+
+        let mut logs = by_logs::collect(&self.cx, &self.restore.peers, image, others.into_iter()).await;
+        if !restored.is_empty() {
+            let reports = self.restore.reports(image).await;
+            logs.extend(restored.into_iter().map(|partition| (partition, reports.of(image, partition))));
+        }
+        logs
+    }
+
     fn decide_election(
         &self,
         image: &ClusterImage,
         kind: ElectionKind,
         request: &ElectionRequest,
-        logs: &LogReports,
+        logs: &BTreeMap<PartitionId, ComparedLogs>,
     ) -> Result<PartitionChange, ApiError> {
         let (topic, state) = find_partition(image, &request.topic, request.partition)?;
         let min_insync_replicas = self.cx.election_rules(image, topic).min_insync_replicas;
@@ -91,10 +123,11 @@ impl Admin {
                     return Err(not_needed());
                 }
                 let rules = ElectionRules { min_insync_replicas, unclean: true };
+                let logs = logs.get(&(topic.id, request.partition)).cloned().unwrap_or_default();
                 let elected = if members::waits_for_logs(image, topic, state) {
-                    restored::elect(at, rules, &logs.of(image, (topic.id, request.partition)))
+                    restored::elect(at, rules, &logs)
                 } else {
-                    best(at, state, rules)
+                    best(at, state, rules, &logs)
                 };
                 let why = "none of the live replicas can be elected";
                 elected.ok_or_else(|| ApiError::new(ErrorCode::EligibleLeadersNotAvailable, why))
@@ -133,7 +166,7 @@ fn prefer(
             let rules = ElectionRules { min_insync_replicas, unclean: false };
             let me = preferred.and_then(|id| registration(image, id));
             let ballot = me.and_then(|me| election::ballot(at, me, rules));
-            ballot.map(|ballot| ballot.change)
+            ballot.filter(|ballot| !ballot.may_lose_records()).map(|ballot| ballot.change)
         }
     };
     change.ok_or_else(|| {
@@ -144,10 +177,20 @@ fn prefer(
 }
 
 /// Returns the best ballot that any live replica could send now.
-fn best(at: PartitionRef<'_>, state: &PartitionImage, rules: ElectionRules) -> Option<PartitionChange> {
+fn best(
+    at: PartitionRef<'_>,
+    state: &PartitionImage,
+    rules: ElectionRules,
+    logs: &ComparedLogs,
+) -> Option<PartitionChange> {
     let alive = state.replicas.iter().filter_map(|id| registration(at.image, *id));
     let ballots = alive.filter_map(|me| election::ballot(at, me, rules));
-    ballots.min_by_key(|ballot| (ballot.reason, ballot.rank)).map(|ballot| ballot.change)
+    let best = ballots.min_by_key(|ballot| (ballot.reason, ballot.rank))?;
+    Some(if best.may_lose_records() {
+        best.for_most_complete_log(at.image, logs).change
+    } else {
+        best.change
+    })
 }
 
 fn registration(image: &ClusterImage, id: BrokerId) -> Option<ReplicaEntry> {

@@ -27,6 +27,7 @@ pub async fn create(admin: &Admin) -> bool {
             replication_factor: topic.replicas,
             configs: policy.map(|policy| ("cleanup.policy".to_owned(), policy.clone())).collect(),
             who: "create.topics".to_owned(),
+            is_automatic: true,
             ..TopicSpec::default()
         };
         if let Err(ApiError { code, message }) = admin.create_topic(spec, false, APPLIED_WITHIN).await

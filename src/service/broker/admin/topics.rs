@@ -19,6 +19,7 @@ use crate::controller::placement::{self, Candidate};
 use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::coordinator::{share, transaction};
 use crate::metadata::image::{ClusterImage, PartitionImage, TopicImage};
+use crate::metadata::restore::held;
 use crate::metadata::{DeletionStep, Metadata, MetadataError, NewTopic, tiers};
 use crate::migration::kraft_records;
 use crate::protocol::error::ErrorCode;
@@ -47,6 +48,8 @@ pub struct TopicSpec {
     pub who: String,
     /// The caller logs one line for many topics.
     pub is_one_of_many: bool,
+    /// No request has asked for it.
+    pub is_automatic: bool,
 }
 
 /// What the deletions of one request share.
@@ -83,6 +86,12 @@ impl Admin {
         }
         if image.topic_names.contains_key(&name) {
             return Err(exists(&name));
+        }
+        if spec.is_automatic && held::keeps_name_free(&image, name.as_str()) {
+            let message = format!(
+                "topic {name} has vanished in a restore: adopt or delete its logs (ketcd topic strays), or run ketcd topic create"
+            );
+            return Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, message));
         }
         if let Some(other) = colliding(&image, &name) {
             let message =

@@ -53,7 +53,7 @@ pub async fn run(admin: Arc<Admin>, stop: CancellationToken) {
             deleted.of(&image).filter_map(|topic| Some((topic.id, image.undo(topic.id)?))).collect();
         pause = (!undos.is_empty()).then_some(Duration::ZERO);
         if admin.cx.is_acting_controller() {
-            let now_ms = admin.cx.clock.now_ms();
+            let now_ms = admin.cx.clock.earliest_ms();
             let over: Vec<_> =
                 undos.iter().filter(|(_, undo)| undo.until_ms <= now_ms).map(|(id, _)| *id).collect();
             end(&admin.cx, &image, over, "delete.undo.ms is over").await;

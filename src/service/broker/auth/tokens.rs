@@ -62,7 +62,7 @@ impl Auth {
     }
 
     pub async fn delete_expired_tokens(&self) -> Result<(), MetadataError> {
-        let now_ms = self.cx.clock.now_ms();
+        let now_ms = self.cx.clock.earliest_ms();
         for token in self.tokens().into_iter().filter(|token| token.expires_ms <= now_ms) {
             let if_valid = move |current: Option<DelegationToken>| {
                 Ok::<_, MetadataError>(current.filter(|token| token.expires_ms > now_ms))

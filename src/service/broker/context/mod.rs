@@ -1,9 +1,11 @@
 //! What all parts of a broker use: its configuration, the metadata, its logs and partitions, and the clock.
 
+pub(super) mod clocks;
 pub mod health;
 pub(super) mod image_updates;
 pub mod links;
 pub mod partitions;
+pub(super) mod settings_check;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,11 +17,13 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use self::clocks::OtherClocks;
 use self::health::Health;
 use self::links::Links;
 use self::partitions::Partitions;
 use super::errors::ApiError;
 use crate::config::{BrokerConfig, Config, Dynamic, TopicConfig};
+use crate::coordinator::transaction::STATE_TOPIC;
 use crate::log::LogDirs;
 use crate::metadata::image::{ClusterImage, ConfigEntity, ReplicaCounts, ReplicaEntry, TopicImage};
 use crate::metadata::{Metadata, MetadataError};
@@ -36,6 +40,7 @@ pub struct BrokerContext {
     pub log_dirs: Arc<LogDirs>,
     pub partitions: Partitions,
     pub clock: Clock,
+    other_clocks: OtherClocks,
     pub health: Health,
     pub links: Arc<Links>,
     /// Set while this broker knows that its image is outdated.
@@ -62,6 +67,7 @@ impl BrokerContext {
             log_dirs,
             partitions: Partitions::default(),
             clock,
+            other_clocks: OtherClocks::default(),
             health: Health::default(),
             stopping: CancellationToken::new(),
             applied: watch::Sender::new(0),
@@ -155,9 +161,14 @@ impl BrokerContext {
     /// Returns the settings that elections of a topic use under `image`.
     pub fn election_rules(&self, image: &ClusterImage, topic: &TopicImage) -> ElectionRules {
         let config = self.topic_config(image, &topic.name);
+        // With a lost record of this topic, nobody would end a transaction, also in topics that forbid unclean elections. Earlier versions
+        // created it without the setting.
+        let own = || image.config(&ConfigEntity::Topic(topic.name.clone()));
+        let may_be_unclean = topic.name.as_str() != STATE_TOPIC
+            || own().is_some_and(|own| own.contains_key("unclean.leader.election.enable"));
         ElectionRules {
             min_insync_replicas: usize::try_from(config.min_insync_replicas).unwrap_or(usize::MAX),
-            unclean: config.unclean_leader_election_enable,
+            unclean: config.unclean_leader_election_enable && may_be_unclean,
         }
     }
 

@@ -85,7 +85,8 @@ impl Coordinators {
                 let Role::Leader { epoch } = partition.role() else { return None };
                 let index = partition.name().partition;
                 let restored = RestoredOffsets::of(image, index).filter(|_| name == OFFSETS_TOPIC);
-                let pending = restored.map(|offsets| Pending { offsets, epoch, now: self.cx.clock.now_ms() });
+                let pending =
+                    restored.map(|offsets| Pending { offsets, epoch, now: self.cx.clock.latest_ms() });
                 Some(OwnedPartition {
                     index,
                     topic: partition.topic_id(),

@@ -4,16 +4,17 @@
 //! [`crate::replication::election`] decides. No controller is needed: the first valid ballot wins in etcd, and the broker takes
 //! the role from the image that shows it, never from the response to the ballot. [`failure_detector`] detects dead processes before their
 //! lease ends, [`suspected`] delays responses that would name a dead leader, [`drain`] hands leaderships over, and
-//! [`controlled_shutdown`] delays a stop until that is safe.
+//! [`controlled_shutdown`] delays a stop until that is safe. Ballots that may lose records go through [`by_logs`].
 
 pub mod after_restore;
+pub mod by_logs;
 pub mod controlled_shutdown;
 pub mod drain;
 pub mod failure_detector;
 mod leaderless;
 pub mod suspected;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -25,6 +26,7 @@ use self::failure_detector::FailureDetector;
 use self::leaderless::LeaderlessPartitions;
 use super::context::BrokerContext;
 use super::context::image_updates::ImageUpdates;
+use super::context::partitions::PartitionId;
 use super::peers::Peers;
 use crate::metadata::PartitionOutcome;
 use crate::replication::election::{Ballot, ElectionReason};
@@ -49,6 +51,8 @@ pub struct Elections {
     pub(super) campaign: tokio::sync::Mutex<()>,
     /// Brokers that are dead or may be.
     detector: FailureDetector,
+    /// The partitions whose ballots wait for a comparison of the logs.
+    to_compare: tokio::sync::watch::Sender<BTreeSet<PartitionId>>,
 }
 
 impl Elections {
@@ -60,12 +64,18 @@ impl Elections {
             flags: tokio::sync::Mutex::default(),
             campaign: tokio::sync::Mutex::default(),
             detector: FailureDetector::default(),
+            to_compare: tokio::sync::watch::Sender::default(),
         })
     }
 
     /// Whether this process is stopping.
     pub fn is_leaving(&self) -> bool {
         self.leaving.load(Ordering::Acquire)
+    }
+
+    /// Rule E6: a fenced broker does not campaign, and no broker does during an outage of etcd.
+    fn may_campaign(&self) -> bool {
+        !self.cx.metadata.is_fenced() && !self.is_leaving() && self.cx.is_etcd_reachable()
     }
 
     /// Whether this broker holds the partition with a recovered log that is online, in a working directory (rule B3).
@@ -108,17 +118,19 @@ async fn campaign(elections: &Elections, leaderless: &mut LeaderlessPartitions) 
     if next > now {
         return Some(next - now);
     }
-    // Rule E6: a fenced broker does not campaign, and no broker does during an outage of etcd.
-    let reachable = elections.cx.is_etcd_reachable();
-    let held_back = elections.cx.metadata.is_fenced() || elections.is_leaving() || !reachable;
-    if held_back || drain::is_to_be_announced(&elections.cx) {
+    if !elections.may_campaign() || drain::is_to_be_announced(&elections.cx) {
         return Some(INACTIVE_RETRY);
     }
-    let ballots = leaderless.ballots(
+    let mut ballots = leaderless.ballots(
         now,
         |image, topic| elections.cx.election_rules(image, topic),
         |topic, partition| elections.can_serve(topic, partition),
     );
+    for Ballot { change, .. } in ballots.extract_if(.., |ballot| ballot.may_lose_records()) {
+        elections
+            .to_compare
+            .send_if_modified(|partitions| partitions.insert((change.topic, change.partition)));
+    }
     if !ballots.is_empty() {
         let changes = ballots.iter().map(|ballot| ballot.change.clone()).collect();
         let outcomes = elections.cx.metadata.change_partitions(changes).await;
@@ -145,7 +157,7 @@ fn report_outcomes(cx: &BrokerContext, ballots: &[Ballot], outcomes: &[Partition
             PartitionOutcome::Written(_) => {
                 won += 1;
                 events::elected(won_by(ballot.reason));
-                if ballot.reason >= ElectionReason::LastKnownLeader {
+                if ballot.may_lose_records() {
                     let topic = doubtful.entry((ballot.reason, ballot.change.topic)).or_default();
                     topic.push(ballot.change.partition);
                 }
@@ -173,7 +185,7 @@ fn report_outcomes(cx: &BrokerContext, ballots: &[Ballot], outcomes: &[Partition
             ElectionReason::LastKnownLeader => warn!(
                 topic,
                 ?partitions,
-                "elected as the last known leader: all in-sync replicas may have lost data"
+                "the last known leader has elected the most complete log: all in-sync replicas may have lost data"
             ),
             _ => warn!(topic, ?partitions, "UNCLEAN election: records may be lost"),
         }

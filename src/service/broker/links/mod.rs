@@ -71,6 +71,7 @@ pub fn respond(cx: &BrokerContext, probe: &LinkProbe) -> LinkReport {
 
     LinkReport {
         has_etcd,
+        now_ms: Some(cx.clock.now_ms()),
         state: cx.links.to(probe.from).own_state(),
         revision: image.revision,
         is_sender_registered: image.brokers.contains_key(&probe.from),

@@ -17,7 +17,7 @@ use crate::security::client::ClientSecurity;
 use crate::types::BrokerId;
 
 const CLIENT_ID: &str = "ketcd-link";
-/// The interval while nothing waits for the link. These probes only let health name it.
+/// The interval while nothing waits for the link. These probes let health name it, and compare the clocks.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 /// The shortest time between two attempts to connect, each of which may cost the other broker a login.
 const CONNECT_INTERVAL: Duration = Duration::from_secs(1);
@@ -122,7 +122,12 @@ impl Prober {
         // If only this connection is lost, as when a firewall forgets it, there is time for another one.
         connection.set_timeout(self.cx.links.response_limit * 2 / 3 + extra_time);
 
+        let sent = self.cx.clock.elapsed();
         let report = connection.probe_link(self.target.id.get(), probe).await?;
+        if let Some(now_ms) = report.and_then(|report| report.now_ms) {
+            self.cx.note_clock(self.target.id, now_ms, sent);
+        }
+
         self.connection = Some(connection);
         Ok(report)
     }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ketcd_base::warn;
 
+use crate::log::{Diverged, RemovalReason};
 use crate::protocol::error::ErrorCode;
 use crate::protocol::messages::fetch_response::{EpochEndOffset, FetchedPartition};
 use crate::protocol::records::batch;
@@ -157,8 +157,8 @@ fn diverged(
 }
 
 /// Truncates the log, but no committed records (rule F3): an in-sync replica has no record below its high watermark that the leader lacks.
-/// A replica that is not in sync may have been skipped by an unclean election, or by a leader that lost its data: that election was logged
-/// where it was decided, and the truncation is counted here.
+/// A replica that is not in sync may have been skipped by an unclean election, or by a leader that lost its data: its records are set
+/// aside.
 fn truncate(partition: &Arc<Partition>, follows: FollowerState, to: Offset) -> ResponseApplied {
     let high_watermark = partition.log().high_watermark();
     let epoch = follows.epoch;
@@ -167,21 +167,18 @@ fn truncate(partition: &Arc<Partition>, follows: FollowerState, to: Offset) -> R
         if follows.in_sync {
             return failed(FetchFailure::CommittedDataMissing { epoch, to, high_watermark });
         }
-        warn!(
-            partition = %partition.name(), %epoch, %to, %high_watermark,
-            "truncating records that this replica knew as committed: the leader was elected without them"
-        );
-        let log_start = partition.log().log_start_offset();
-        if to <= log_start || partition.is_after_restore() {
-            // For example, the disk of the last in-sync replica was replaced by an empty one.
-            return partition
-                .follow(epoch, |log| log.set_aside(to.min(log_start)))
-                .map(|done| done.map_err(FetchFailure::from));
-        }
     }
+
     let log = Arc::clone(partition.log());
+    let first = to.max(log.log_start_offset());
+    let records = if first < log.log_end_offset() {
+        follower::diverged(log.epoch_of(first), first < high_watermark, epoch, partition.unclean_epoch())
+    } else {
+        Diverged::Uncommitted { epoch }
+    };
+
     let before = (log.log_end_offset(), log.latest_epoch());
-    partition.follow(epoch, |log| log.truncate_diverged(to)).map(move |cut| {
+    partition.follow(epoch, |log| log.truncate_diverged(to, records)).map(move |cut| {
         cut.map_err(FetchFailure::from)?;
         // The next fetch would get the same response immediately.
         let is_same = before == (log.log_end_offset(), log.latest_epoch());
@@ -195,9 +192,10 @@ fn truncate(partition: &Arc<Partition>, follows: FollowerState, to: Offset) -> R
 
 /// Empties the log, which then begins at `at`. A tiered one gets the state of its producers from the bucket.
 fn restart(partition: &Arc<Partition>, epoch: LeaderEpoch, at: Offset) -> ResponseApplied {
+    let reason = RemovalReason::LeaderStart { epoch, start: at };
     let Some(tier) = partition.tier() else {
         return partition
-            .follow(epoch, |log| log.restart_at(at))
+            .follow(epoch, |log| log.restart_at(at, reason))
             .map(|done| done.map_err(FetchFailure::from));
     };
     let (partition, position) = (Arc::clone(partition), partition.position());
@@ -205,11 +203,30 @@ fn restart(partition: &Arc<Partition>, epoch: LeaderEpoch, at: Offset) -> Respon
         let snapshot = tier.producer_snapshot(at).await;
         // Another fetcher may have taken the partition over meanwhile.
         if partition.position() == position {
-            partition.follow(epoch, |log| log.restart_at(at)).await?;
+            set_uncompared_records_aside(&partition, epoch).await?;
+            partition.follow(epoch, |log| log.restart_at(at, reason)).await?;
             partition.follow(epoch, |log| log.restore_producers(at, snapshot)).await?;
         }
         Ok(())
     }))
+}
+
+/// The leader has evicted the offsets of this log, so no epoch shows whether it had the same records there (rule F3).
+async fn set_uncompared_records_aside(
+    partition: &Partition,
+    epoch: LeaderEpoch,
+) -> Result<(), PartitionError> {
+    let log = partition.log();
+    let start = log.log_start_offset();
+    let compared_in = log.latest_epoch().max(Some(partition.compared_epoch()));
+    match partition.unclean_epoch() {
+        Some(election) if compared_in < Some(election) && start < log.log_end_offset() => {
+            partition
+                .follow(epoch, |log| log.truncate_diverged(start, Diverged::MaybeAcknowledged { election }))
+                .await
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Handles OFFSET_OUT_OF_RANGE (rule F8). A ketcd leader sends its log start offset with it, and its log end offset as high watermark.

@@ -6,6 +6,7 @@ mod links;
 mod offline;
 pub mod removal;
 pub mod repair;
+pub(super) mod set_aside;
 
 use std::sync::Arc;
 

@@ -20,7 +20,7 @@ use crate::broker::context::partitions::PartitionId;
 use crate::broker::election::after_restore::AfterRestore;
 use crate::broker::strays::StrayLogs;
 use crate::controller::housekeeping;
-use crate::log::{MAY_COME_BACK, Unusable};
+use crate::log::{MAY_COME_BACK, RemovalReason, Unusable};
 use crate::metadata::DeletionStep;
 use crate::metadata::image::{ClusterImage, PartitionImage, SelectedTopics, TopicImage};
 use crate::metadata::keys::Key;
@@ -161,13 +161,16 @@ impl ReplicaRemover {
             let removal = if is_kept {
                 dirs.keep_log(partition.log(), MAY_COME_BACK)
             } else {
-                dirs.delete_log(partition.log())
+                dirs.delete_log(partition.log(), deletion_of(topic), None)
             };
             logs.push((partition.name().clone(), removal));
         }
         for name in unopened {
-            let removal =
-                if is_kept { dirs.keep_unopened(&name, MAY_COME_BACK) } else { dirs.delete_unopened(&name) };
+            let removal = if is_kept {
+                dirs.keep_unopened(&name, MAY_COME_BACK)
+            } else {
+                dirs.delete_unopened(&name, deletion_of(topic), None)
+            };
             logs.push((name, removal));
         }
         logs.extend(delete_strays(&self.cx, image, topic.id));
@@ -304,8 +307,7 @@ impl ReplicaRemover {
             }
             WorkDone::Report => self.reporting = false,
             WorkDone::Confirmation(topic, records, is_current) => {
-                let gone = self.confirmed(topic, &records, is_current, image);
-                let logs: Vec<_> = gone.into_iter().map(|name| delete_replica(&self.cx, name)).collect();
+                let logs = self.delete_confirmed(topic, &records, is_current, image);
                 if !logs.is_empty() {
                     work.push(self.delete(topic, logs));
                 }
@@ -315,14 +317,14 @@ impl ReplicaRemover {
         work
     }
 
-    /// Returns the replicas whose logs may be deleted: etcd confirmed the record, and the image has no newer one.
-    fn confirmed(
+    /// Deletes the logs for which etcd has confirmed the record, if the image has no newer one.
+    fn delete_confirmed(
         &mut self,
         topic: TopicId,
         records: &[(i32, PartitionEpoch)],
         is_current: bool,
         image: &ClusterImage,
-    ) -> Vec<(TopicPartition, Option<Arc<Partition>>)> {
+    ) -> Vec<Deleted> {
         let Some(source) = image.topic_by_id(topic) else { return Vec::new() };
         let mut gone = Vec::new();
         for (index, epoch) in records {
@@ -332,9 +334,14 @@ impl ReplicaRemover {
                 continue;
             };
             replica.asked = None;
-            if is_current && source.partition(*index).is_some_and(|state| state.partition_epoch == *epoch) {
+            if is_current
+                && let Some(state) = source.partition(*index)
+                && state.partition_epoch == *epoch
+            {
                 let name = TopicPartition::new(source.name.clone(), *index);
-                gone.extend(self.replicas.remove(&key).map(|replica| (name, replica.partition)));
+                gone.extend(
+                    self.replicas.remove(&key).map(|replica| delete_replica(&self.cx, name, replica, state)),
+                );
             }
         }
         gone
@@ -354,23 +361,34 @@ fn takes_away(state: &PartitionImage, cx: &BrokerContext, used: PartitionEpoch) 
 
 type Deleted = (TopicPartition, MaybeFuture<Result<(), Unusable>>);
 
+const fn deletion_of(topic: &TopicImage) -> RemovalReason {
+    RemovalReason::TopicDeleted { revision: topic.mod_revision }
+}
+
 /// Deletes the strays of a topic whose deletion is final.
 fn delete_strays(cx: &BrokerContext, image: &ClusterImage, id: TopicId) -> Vec<Deleted> {
     let Some(topic) = image.topics.get(&id).filter(|topic| topic.deleting && image.undo(id).is_none()) else {
         return Vec::new();
     };
-    let deletions = cx.log_dirs.delete_renamed_strays(id).into_iter();
+    let deletions = cx.log_dirs.delete_renamed(&deletion_of(topic), |_, stray| stray == Some(id)).into_iter();
     deletions.map(|(index, deletion)| (TopicPartition::new(topic.name.clone(), index), deletion)).collect()
 }
 
 fn delete_replica(
     cx: &BrokerContext,
-    (name, partition): (TopicPartition, Option<Arc<Partition>>),
+    name: TopicPartition,
+    replica: UnassignedReplica,
+    state: &PartitionImage,
 ) -> Deleted {
     info!(partition = %name, "replica was moved away: its log is being removed");
-    let step = match partition {
-        Some(partition) => cx.log_dirs.delete_log(partition.log()),
-        None => cx.log_dirs.delete_unopened(&name),
+    let reason = RemovalReason::Reassignment { record: state.partition_epoch };
+    let step = match replica.partition {
+        Some(partition) => {
+            let missed_election =
+                state.unclean_epoch.filter(|election| partition.compared_epoch() < *election);
+            cx.log_dirs.delete_log(partition.log(), reason, missed_election)
+        }
+        None => cx.log_dirs.delete_unopened(&name, reason, state.unclean_epoch),
     };
     (name, step)
 }

@@ -1,6 +1,7 @@
 //! What a broker reports about itself to operators.
 
 pub mod problems;
+mod removals;
 pub mod status;
 pub mod warnings;
 pub mod why;

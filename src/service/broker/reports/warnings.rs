@@ -19,7 +19,23 @@ impl Reports {
     pub fn warnings(&self) -> Vec<Warning> {
         let found = self.cx.health.warnings.lock().clone();
         let shared = self.shared_racks().into_iter().chain(self.shared_nodes());
-        shared.chain(of_etcd(&self.cx.metadata.etcd_database())).chain(found).collect()
+        shared
+            .chain(of_etcd(&self.cx.metadata.etcd_database()))
+            .chain(self.set_aside())
+            .chain(found)
+            .collect()
+    }
+
+    fn set_aside(&self) -> Option<Warning> {
+        let image = self.cx.image();
+        let strays = self.cx.log_dirs.set_aside(|id| image.topics.contains_key(&id));
+        let (first, _) = strays.first()?;
+        let text = format!(
+            "a leader was elected without records that may have been acknowledged: they are set aside for the retention of their topic, the \
+             first in {}; ketcd topic strays lists them, and shows how to adopt or delete them",
+            first.display()
+        );
+        Some(Warning { kind: WarningKind::RecordsSetAside, count: strays.len(), text })
     }
 
     fn shared_racks(&self) -> Option<Warning> {

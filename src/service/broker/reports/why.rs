@@ -7,7 +7,7 @@ use crate::client::reports::{AuditEntry, PartitionReport, ReplicaReport};
 use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaData, ReplicaEntry, TopicImage};
 use crate::metadata::keys::AuditValue;
 use crate::replication::election;
-use crate::types::BrokerId;
+use crate::types::{BrokerId, LeaderEpoch, Millis};
 
 /// Maximum number of entries from the audit trail.
 const AUDIT_MAX: usize = 10;
@@ -53,7 +53,13 @@ pub fn report(
         recovering: state.recovering,
         replicas,
         audit: about.take(AUDIT_MAX).map(audit_entry).collect(),
+        unclean_epoch: state.unclean_epoch.map(LeaderEpoch::get),
+        removals: Vec::new(),
     }
+}
+
+pub(super) fn time(at_ms: Millis) -> String {
+    format!("{:.3}", Timestamp::from_millisecond(at_ms).unwrap_or_default())
 }
 
 fn replica(image: &ClusterImage, state: &PartitionImage, id: BrokerId) -> ReplicaReport {
@@ -103,7 +109,7 @@ pub fn is_about(entry: &AuditValue, topic: &str, partition: i32) -> bool {
 
 fn audit_entry(entry: &AuditValue) -> AuditEntry {
     AuditEntry {
-        at: format!("{:.3}", Timestamp::from_millisecond(entry.at_ms).unwrap_or_default()),
+        at: time(entry.at_ms),
         broker: entry.broker.get(),
         who: entry.who.clone(),
         what: entry.what.clone(),

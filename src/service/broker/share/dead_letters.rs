@@ -92,7 +92,7 @@ impl ShareGroups {
         let all = Arc::new(DeadLetters {
             group: Arc::clone(&source.slot.key.group),
             from: source.partition.name().clone(),
-            now_ms: self.cx.clock.now_ms(),
+            now_ms: self.cx.clock.latest_ms(),
             letters: letters.iter().copied().take_while(|letter| letter.offset < end).collect(),
             records,
         });
@@ -130,6 +130,7 @@ impl ShareGroups {
                 name: name.to_owned(),
                 configs,
                 who: "share group".to_owned(),
+                is_automatic: true,
                 ..TopicSpec::default()
             };
             self.admin.create_topic(spec, false, TIMEOUT).await?;

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use super::marker;
 use crate::broker::context::BrokerContext;
 use crate::broker::context::image_updates::ImageUpdates;
+use crate::log::{Permit, ReadError, RemovalReason, UNKNOWN_END};
 use crate::metadata::image::{ClusterImage, ConfigEntity};
 use crate::metadata::keys::Key;
 use crate::metadata::tiers::{self, STORE_ID};
@@ -85,6 +86,8 @@ async fn empty(cx: &BrokerContext, store: &Store, topic: TopicId, generation: u3
     }
     if !names.is_empty() {
         info!(%topic, objects = names.len(), "deleting objects that a topic has given up");
+        Permit::new(&topic, &RemovalReason::TierEnded { generation }, &(0..UNKNOWN_END))
+            .map_err(ReadError::from)?;
         return store.delete(names).await;
     }
     let is_gone = cx.image().is_gone(topic);

@@ -62,7 +62,7 @@ impl Transactions {
         let partition = self.cx.replica(topic, index)?;
         let origin = Origin::Marker { has_new_epoch: end.has_new_epoch };
         let options = AppendOptions { origin, ..AppendOptions::default() };
-        let batch = end.marker.batch(end.producer, self.cx.clock.now_ms());
+        let batch = end.marker.batch(end.producer, self.cx.clock.latest_ms());
         let acks = Acks { all_within: Some(COMMIT_TIMEOUT), ..Acks::LEADER };
         partition.append_as_leader(batch, acks, options).await?;
         Ok(())

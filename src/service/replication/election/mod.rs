@@ -6,6 +6,9 @@
 #[cfg(test)]
 mod tests;
 
+use std::cmp::Reverse;
+
+use super::restored::ComparedLogs;
 use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaData, ReplicaEntry};
 use crate::metadata::txn::partitions::{PartitionChange, Precondition};
 use crate::types::BrokerId;
@@ -49,6 +52,46 @@ pub struct Ballot {
     pub reason: ElectionReason,
     /// The number of candidates with a higher priority: they try first.
     pub rank: usize,
+}
+
+impl Ballot {
+    /// Whether its winner may lack acknowledged records. Such a ballot is sent only [for the most complete log](Ballot::for_most_complete_log).
+    pub fn may_lose_records(&self) -> bool {
+        self.reason >= ElectionReason::LastKnownLeader
+    }
+
+    /// The replicas whose logs are compared: the registered ones.
+    pub fn compared_replicas(&self, image: &ClusterImage) -> impl Iterator<Item = BrokerId> {
+        self.change.value.value.replicas.iter().copied().filter(|id| image.brokers.contains_key(id))
+    }
+
+    /// Elects the broker with the most complete of `logs` in the place of the candidate (rule U1). Among equal logs, the candidate stays.
+    pub fn for_most_complete_log(mut self, image: &ClusterImage, logs: &ComparedLogs) -> Self {
+        let record = &mut self.change.value.value;
+        let candidate = record.leader.map(|leader| leader.id);
+        let replicas = record.replicas.iter().filter_map(|id| image.brokers.get(id).zip(logs.get(id)));
+        let able = replicas.filter(|(live, log)| log.may_lead && !live.stopping);
+        let best = able.min_by_key(|(live, log)| {
+            (Reverse(log.extent), Some(live.id) != candidate, !live.accepts_leadership())
+        });
+
+        if let Some((live, _)) = best
+            && Some(live.id) != candidate
+            && !mutated(Mutation::U1ShorterLog)
+        {
+            let leader = ReplicaEntry { id: live.id, epoch: live.epoch };
+            let cause = if self.reason == ElectionReason::Unclean {
+                describe(self.reason)
+            } else {
+                "all replicas may have lost data"
+            };
+            record.leader = Some(leader);
+            record.isr = vec![leader];
+            record.why = format!("broker {} elected: {cause}; its log is the most complete", leader.id);
+            self.change.preconditions.push(Precondition::BrokerEpochCurrent(leader));
+        }
+        self
+    }
 }
 
 /// The current leader as other brokers and clients should see it: `None` unless it is registered and leads.
@@ -109,6 +152,9 @@ pub fn ballot(at: PartitionRef<'_>, me: ReplicaEntry, rules: ElectionRules) -> O
         value.last_known_leader = None;
         // A clean election does not end the recovery after an unclean one (rule L13).
         value.recovering |= unclean;
+        if unclean {
+            value.unclean_epoch = Some(value.leader_epoch);
+        }
         value.why = why;
     })?;
     Some(Ballot { change, reason, rank })

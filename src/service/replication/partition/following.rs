@@ -1,12 +1,13 @@
 //! A partition as follower: it accepts data only from the leader of its current epoch (rules F1, F7).
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use parking_lot::RwLockReadGuard;
 
 use super::{ActiveRole, Assigned, Partition, PartitionError, Role};
-use crate::log::Log;
+use crate::log::{Log, RemovalReason};
 use crate::replication::follower::{self, FetchPosition};
 use crate::types::mutation::{Mutation, mutated};
 use crate::types::{LeaderEpoch, MaybeFuture, Offset};
@@ -71,9 +72,33 @@ impl Partition {
             if let ActiveRole::Follower { leader_start } = &mut *self.active.lock() {
                 *leader_start = Some(log_start);
             }
-            return self.log.raise_log_start(log_start);
+            self.compared_epoch.store(epoch.get(), Ordering::Relaxed);
+            if self.has_new_loss.load(Ordering::Relaxed) {
+                self.forget_repaired_loss(assigned.unclean_epoch);
+            }
+            return self
+                .log
+                .raise_log_start(log_start, RemovalReason::LeaderStart { epoch, start: log_start });
         }
         MaybeFuture::Ready(())
+    }
+
+    /// After a power failure, the winner of the `election` may have had the records that this replica took for lost.
+    fn forget_repaired_loss(&self, election: Option<LeaderEpoch>) {
+        self.lost.lock().take_if(|lost| {
+            let last = Offset::new(lost.to.get() - 1).unwrap_or_default();
+            last < self.log.log_end_offset() && self.log.epoch_of(last) < election
+        });
+    }
+
+    /// The last epoch in which this process led the partition, or found that the leader has all of its records.
+    pub fn compared_epoch(&self) -> LeaderEpoch {
+        LeaderEpoch(self.compared_epoch.load(Ordering::Relaxed))
+    }
+
+    /// The last election whose winner may have lacked acknowledged records.
+    pub fn unclean_epoch(&self) -> Option<LeaderEpoch> {
+        self.assigned.read().unclean_epoch
     }
 
     /// The position of a follower's next fetch. The replica must be ready for its role.

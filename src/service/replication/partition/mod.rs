@@ -14,7 +14,7 @@ mod tiered;
 mod transition;
 
 use std::fmt;
-use std::sync::atomic::{AtomicBool, AtomicI64};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -104,8 +104,8 @@ pub struct Partition {
     has_appends: AtomicBool,
     /// Whether it has ever taken acks=0 or 1 as the leader of a replicated partition.
     has_unreplicated_writes: AtomicBool,
-    /// See [`Partition::note_restore`].
-    is_after_restore: AtomicBool,
+    /// See [`Partition::compared_epoch`].
+    compared_epoch: AtomicI32,
     waiting_appends: Arc<producer_queue::WaitingAppends>,
     isr_checks: Arc<IsrCheckQueue>,
     traffic: Traffic,
@@ -122,6 +122,8 @@ struct Assigned {
     partition_epoch: PartitionEpoch,
     /// This broker is in the ISR.
     in_sync: bool,
+    /// As in the applied record.
+    unclean_epoch: Option<LeaderEpoch>,
     /// The newest epoch in which it led or followed since the start of this process; -1 if there is none.
     last_begun: LeaderEpoch,
     /// Set while the replica is offline: it then neither leads nor follows, whatever the image contains.
@@ -193,6 +195,7 @@ impl Partition {
                     role: Role::NotLeader { leader: None, epoch: LeaderEpoch(-1) },
                     partition_epoch: PartitionEpoch(-1),
                     in_sync: false,
+                    unclean_epoch: None,
                     last_begun: LeaderEpoch(-1),
                     offline_state: None,
                     unsettled: None,
@@ -204,7 +207,7 @@ impl Partition {
                 uncommitted_bytes: AtomicI64::new(0),
                 has_appends: AtomicBool::new(false),
                 has_unreplicated_writes: AtomicBool::new(false),
-                is_after_restore: AtomicBool::new(false),
+                compared_epoch: AtomicI32::new(-1),
                 waiting_appends: Arc::default(),
                 isr_checks,
                 traffic: Traffic::default(),

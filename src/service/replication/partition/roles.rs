@@ -109,6 +109,7 @@ impl Partition {
             None => role,
         };
         assigned.partition_epoch = partition.partition_epoch;
+        assigned.unclean_epoch = partition.unclean_epoch;
         assigned.in_sync = partition.isr.iter().any(|entry| entry.id == me.id);
         let leads_alone = single && matches!(role, Role::Leader { .. });
         if assigned.role == role && self.active.lock().is_single() == leads_alone {
@@ -138,14 +139,9 @@ impl Partition {
         true
     }
 
-    /// Whether [`Partition::note_restore`] was called. A leader may then have been elected without this log, although no operator chose that.
-    pub fn is_after_restore(&self) -> bool {
-        self.is_after_restore.load(Ordering::Relaxed)
-    }
-
     /// Ends the role after a restore of etcd, and lets any record follow: that of a backup may be older than the applied one.
     pub fn note_restore(&self) {
-        self.is_after_restore.store(true, Ordering::Relaxed);
+        self.compared_epoch.store(-1, Ordering::Relaxed);
         let mut assigned = self.assigned.write();
         assigned.partition_epoch = PartitionEpoch(-1);
         self.take_role(assigned, Role::NotLeader { leader: None, epoch: LeaderEpoch(-1) }, None);
@@ -274,6 +270,7 @@ impl Partition {
         }
         if leads.is_some() {
             self.log.begin_epoch(epoch); // rule L1
+            self.compared_epoch.store(epoch.get(), Ordering::Relaxed);
             self.has_new_loss.store(false, Ordering::Relaxed);
         }
         assigned.last_begun = epoch;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use ketcd_base::warn;
 
 use super::{ActiveRole, Applied, Partition, PartitionError, Start};
+use crate::log::RemovalReason;
 use crate::log::{AbortedTransaction, FoundOffset, Read, ReadOptions, Unusable};
 use crate::metadata::image::{ClusterImage, ReplicaEntry};
 use crate::metadata::txn::partitions::PartitionChange;
@@ -163,7 +164,13 @@ impl Partition {
         let restart = |_| {
             warn!(partition = %self.name, %records_end, %at, "the log lacks records: it continues after those in the bucket");
             self.lost.lock().iter_mut().for_each(|lost| lost.from = lost.from.max(at));
-            if comparison == Comparison::Diverges { self.log.set_aside(at) } else { self.log.restart_at(at) }
+            if comparison == Comparison::Diverges {
+                return self.log.set_aside(at);
+            }
+            // Only empty batches follow the records that the bucket has.
+            let reason =
+                if log_end > at { RemovalReason::Damage } else { RemovalReason::Eviction { copied_end: at } };
+            self.log.restart_at(at, reason)
         };
         self.before_role(&leader, restart).await?;
         self.before_role(&leader, |_| self.log.restore_producers(at, snapshot)).await?;

@@ -161,21 +161,7 @@ impl World {
         }
         let value = change.value.value.clone();
         self.write(|state| {
-            *state = PartitionImage {
-                replicas: value.replicas,
-                leader: value.leader,
-                leader_epoch: value.leader_epoch,
-                isr: value.isr,
-                elr: value.elr,
-                last_known_leader: value.last_known_leader,
-                adding: value.adding,
-                removing: value.removing,
-                displaced: value.displaced,
-                recovering: value.recovering,
-                manifest_in: value.manifest_in,
-                why: value.why,
-                partition_epoch: state.partition_epoch,
-            };
+            *state = PartitionImage { partition_epoch: state.partition_epoch, ..value };
         });
         PartitionOutcome::Written(PartitionEpoch(self.revision))
     }

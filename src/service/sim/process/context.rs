@@ -23,6 +23,8 @@ pub struct Context<'a> {
     pub etcd_state: &'a State,
     /// After a restore of etcd: the logs that the brokers list to each other.
     pub logs: BTreeMap<i32, ComparedLogs>,
+    /// The logs of the partitions for which this process campaigns.
+    pub leaderless_logs: BTreeMap<i32, ComparedLogs>,
     /// Decides which writes are slow.
     pub disks: &'a mut Disks,
     pub ids: &'a mut u64,

@@ -53,7 +53,7 @@ impl Process {
                 changes.push((change, Purpose::Isr(replica.leading().unwrap().epoch)));
             }
             let may = !replica.is_rolled_back(replica.seen.0);
-            if let Some(ballot) = campaign(&image, replica, me, rules, now).filter(|_| may) {
+            if let Some(ballot) = campaign(&image, replica, me, rules, context).filter(|_| may) {
                 replica.campaign.under_way = true;
                 changes.push((ballot, Purpose::Ballot));
             }
@@ -341,8 +341,9 @@ fn campaign(
     replica: &mut Replica,
     me: ReplicaEntry,
     rules: ElectionRules,
-    now: u64,
+    context: &Context<'_>,
 ) -> Option<PartitionChange> {
+    let now = context.now;
     let state = election_of(image, replica.partition)?;
     if !election::is_leaderless(image, state) {
         replica.campaign.vacant_since = None;
@@ -353,5 +354,14 @@ fn campaign(
         return None;
     }
     let ballot = election::ballot(image.at(topic_id(), replica.partition), me, rules)?;
-    (now >= since + RANK_DELAY * ballot.rank as u64).then_some(ballot.change)
+    if now < since + RANK_DELAY * ballot.rank as u64 {
+        return None;
+    }
+    if !ballot.may_lose_records() {
+        return Some(ballot.change);
+    }
+
+    let logs = context.leaderless_logs.get(&replica.partition)?;
+    let has_all = ballot.compared_replicas(image).all(|id| logs.contains_key(&id));
+    has_all.then(|| ballot.for_most_complete_log(image, logs).change)
 }

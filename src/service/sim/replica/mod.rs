@@ -172,12 +172,16 @@ impl Replica {
     /// The end of the log, for an election after a restore of etcd. `None` while the log may grow.
     pub fn compared_log(&self) -> Option<ComparedLog> {
         let is_idle = matches!(self.role, Role::Idle) && self.is_settled();
+        is_idle.then(|| self.intact_log())
+    }
+
+    pub fn intact_log(&self) -> ComparedLog {
         let (end, leader_epoch) = match self.log.damaged {
             Some(from) => (at(from), from.checked_sub(1).map(|last| LeaderEpoch(self.log.stamps[last]))),
             None => (self.log.end(), self.log.latest_epoch()),
         };
         let extent = Extent { leader_epoch: leader_epoch.unwrap_or(LeaderEpoch(-1)), end };
-        is_idle.then_some(ComparedLog { extent, may_lead: !self.is_out_of_service() })
+        ComparedLog { extent, may_lead: !self.is_out_of_service() }
     }
 
     /// Applies the role that the image assigns to this broker.

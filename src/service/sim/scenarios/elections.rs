@@ -72,10 +72,10 @@ fn intact_elr_member_is_elected_after_all_isr_members_lost_records() {
             while !world.etcd.state.keys.contains_key(&live) {
                 assert!(world.step(world.now + 1_000));
             }
-            world.pause(BrokerId(3));
+            world.cut_etcd(3);
             world.run(400);
             assert_eq!((world.record().leader_epoch.get(), world.breach()), (0, None), "3 has everything");
-            world.resume(BrokerId(3));
+            world.mend_etcd(3);
             world.run(1_500);
             assert_eq!(world.leader(), Some(3));
             world.ends_well();
@@ -174,6 +174,25 @@ fn absent_intact_follower_blocks_election_of_last_known_leader() {
         world.mend_etcd(2);
         world.run(1_500);
         assert_eq!(world.leader(), Some(2));
+        world.ends_well();
+        assert_eq!(world.values(1), [acked]);
+    });
+}
+
+#[test]
+fn most_complete_log_wins_after_a_power_failure_of_all_replicas() {
+    guarded(&[Mutation::U1ShorterLog], || {
+        let mut world = World::new(3).topic(3, 2);
+        let acked = world.acked(1);
+        world.unsynced(1);
+        for replica in world.process_mut(3).replicas.values_mut() {
+            replica.log.synced = replica.log.values.len();
+        }
+        (1..=3).for_each(|broker| world.kill(broker, Loss::Unsynced));
+        world.run(1_500);
+
+        (1..=3).for_each(|broker| world.start_broker(broker));
+        world.run(3_000);
         world.ends_well();
         assert_eq!(world.values(1), [acked]);
     });

@@ -154,6 +154,7 @@ fn leader_that_handed_over_to_followers_without_power_leads_again_with_all_recor
         world.run(2_000);
         world.ends_well();
         assert_eq!(world.values(2), records);
+        assert_eq!(world.record().unclean_epoch, None, "it was elected from the ISR");
     });
 }
 

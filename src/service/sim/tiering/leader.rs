@@ -8,8 +8,10 @@ use std::sync::Arc;
 use super::super::at;
 use super::store::next_step;
 use super::world::Shared;
+use crate::log::Permit;
 use crate::log::SegmentSummary;
 use crate::log::format::leader_epochs::Epochs;
+use crate::log::testing::ANY_REASON;
 use crate::tier::fence::Fence;
 use crate::tier::plan::{self, Comparison, Local, Planner};
 use crate::tier::{Bucket as _, Manifest, Piece, Term, TierError};
@@ -128,7 +130,7 @@ impl Leader {
             let is_allowed = self.shared.config.retention_bytes.is_some_and(|least| kept_bytes >= least);
             assert!(is_allowed, "retention keeps only {kept_bytes} bytes");
             self.shared.expired_end.update(|end| end.max(index(start)));
-            fence.trim(start);
+            fence.trim(&Permit::new(&"simulation", &ANY_REASON, &(0..0)).unwrap(), start);
             self.manifest.replace(Some(Arc::clone(fence.wanted())));
         }
         self.log.borrow_mut().raise_start(start);

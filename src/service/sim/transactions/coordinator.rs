@@ -41,7 +41,7 @@ pub struct CoordinatorPartition<S: SimulatedShard> {
 
 pub fn time(now: u64) -> Now {
     let now = i64::try_from(now).unwrap();
-    Now { wall_ms: 1_000_000 + now, elapsed_ms: now }
+    Now { wall_ms: 1_000_000 + now, elapsed_ms: now, uncertainty_ms: 0 }
 }
 
 fn input<S: SimulatedShard>(now: u64) -> Input<'static, S> {

@@ -69,6 +69,7 @@ impl World {
     fn report_of(&self, other: BrokerId, asking: BrokerId) -> Option<LinkReport> {
         let other = self.reached(asking, other)?;
         Some(LinkReport {
+            now_ms: None,
             state: other.links.get(&asking).map_or(LinkState::Up, Link::own_state),
             revision: other.image.revision,
             is_sender_registered: other.image.brokers.contains_key(&asking),

@@ -308,6 +308,7 @@ impl World {
         action: impl FnOnce(&mut Process, &mut super::node::Disk, &mut Context<'_>),
     ) {
         let logs = self.logs_to_compare();
+        let leaderless_logs = self.leaderless_logs(id);
         let node = self.nodes.get_mut(&id).unwrap();
         let Node { process, disk, .. } = node;
         let Some(process) = process.as_mut().filter(|process| life.is_none_or(|life| process.life == life))
@@ -319,6 +320,7 @@ impl World {
             topic: self.topic,
             etcd_state: &self.etcd.state,
             logs,
+            leaderless_logs,
             random: &mut self.random,
             disks: &mut self.disks,
             ids: &mut self.ids,

@@ -99,6 +99,24 @@ impl World {
         logs
     }
 
+    /// The logs that `candidate` would learn if it asked for those of its partitions without a leader.
+    pub(super) fn leaderless_logs(&self, candidate: BrokerId) -> BTreeMap<i32, ComparedLogs> {
+        let logs_of = |partition: i32| {
+            let running =
+                self.nodes.values().filter(|node| !node.paused).filter_map(|node| node.process.as_ref());
+            let logs = running.filter_map(|process| match process.replicas.get(&partition) {
+                Some(replica) => (replica.ready_at <= self.now).then(|| (process.id, replica.intact_log())),
+                None => Some((process.id, ComparedLog::OFFLINE)),
+            });
+            (partition, logs.collect())
+        };
+        let replicas = self.nodes[&candidate].process.iter().flat_map(|process| process.replicas.values());
+        replicas
+            .filter(|replica| replica.campaign.vacant_since.is_some())
+            .map(|replica| logs_of(replica.partition))
+            .collect()
+    }
+
     /// How many revisions a restore would lose.
     fn forgets(&self) -> i64 {
         self.restoring.backup.as_ref().map_or(0, |backup| self.etcd.state.revision - backup.revision)

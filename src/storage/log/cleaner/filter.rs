@@ -29,7 +29,8 @@ pub struct LastRecord {
 pub struct Filter<'a> {
     pub map: &'a OffsetMap,
     pub now: Millis,
-    pub delete_retention_ms: Millis,
+    /// When the tombstones expire that are cleaned for the first time.
+    pub delete_horizon: Millis,
     /// Active producers: the batch with the last sequence of each is kept, if necessary as an empty batch.
     pub producers: &'a HashMap<i64, LastRecord>,
     /// The end of the part that may be cleaned: its last batch is kept, if necessary as an empty batch, and later ones do not change.
@@ -104,7 +105,7 @@ impl Filter<'_> {
         if is_whole && !starts_horizon {
             return Ok(BatchRetention::Whole);
         }
-        let horizon = starts_horizon.then(|| self.now.saturating_add(self.delete_retention_ms));
+        let horizon = starts_horizon.then_some(self.delete_horizon);
         let all = records::walk(&plain, header.record_count).map_while(Result::ok);
         rebuild(header, all.zip(is_kept).filter_map(|(record, keeps)| keeps.then_some(record)), horizon)
     }

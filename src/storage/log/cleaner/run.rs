@@ -167,8 +167,13 @@ impl Run<'_> {
         let producers = self.producers(dirty.end)?;
         let mut filter = Filter {
             map: &map,
-            now: self.log.log_dir().clock.now_ms(),
-            delete_retention_ms: self.topic.delete_retention_ms,
+            now: self.log.log_dir().clock.earliest_ms(),
+            delete_horizon: self
+                .log
+                .log_dir()
+                .clock
+                .latest_ms()
+                .saturating_add(self.topic.delete_retention_ms),
             producers: &producers,
             upper: dirty.end,
             transactions: CleanedTransactions::new(&aborted),
@@ -334,13 +339,14 @@ impl Run<'_> {
                 let (sources, newest) = (group.to_vec(), Arc::clone(newest));
                 // Such a pass cleans each segment alone and keeps every marker.
                 finished.keeps_txn_index = filter.has_left_records;
+                let keys_end = offset(filter.map.latest_offset() + 1);
                 self.with_log(move |log, state| {
                     if !log.has_segment(&newest) {
                         // The log was truncated: the older records are the newest ones again.
                         swap::discard(log, base);
                         return Err(Stopped::Aborted);
                     }
-                    swap::swap(log, state, &sources, &finished)?;
+                    swap::swap(log, state, &sources, &finished, keys_end)?;
                     if replaced == DeleteWhen::Now {
                         swap::remove_replaced(log, &sources);
                     }

@@ -7,6 +7,7 @@ use super::source::IoThrottle;
 use crate::log::error::Unusable;
 use crate::log::format::file_names::{CLEANED_SUFFIX, SegmentFile};
 use crate::log::format::index::{self, OffsetIndex};
+use crate::log::log_dir::gate::{self, Permit};
 use crate::log::partition_log::Log;
 use crate::log::partition_log::recovery::swap::CleanedSegment;
 use crate::log::segment::scan::Scan;
@@ -32,7 +33,7 @@ impl Target {
         let open = || {
             let file = log.log_dir().volume.create_file(&path)?;
             // Discards the file of an aborted cleaning.
-            file.set_size(0)?;
+            gate::cut_file(&Permit::UNUSED, &file, 0)?;
             Ok(file)
         };
         let file = open().map_err(|error| log.log_dir().write_error("cleaning", error))?;

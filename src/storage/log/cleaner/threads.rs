@@ -9,6 +9,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use ketcd_base::{debug, error, info, warn};
 use parking_lot::Mutex;
+use tokio::sync::oneshot::error::TryRecvError;
 
 use super::Stopped;
 use super::choose::{self, CleaningPlan, LogInfo, SegmentInfo};
@@ -30,6 +31,8 @@ use crate::types::{Millis, TopicId, TopicPartition};
 
 /// Shortest time until the next try for a log that could not be cleaned, e.g. because its disk was full.
 const RETRY_MS: Millis = 15_000;
+/// Pause between two checks whether the settings are confirmed. etcd usually responds within it.
+const CONFIRMATION_POLL: Duration = Duration::from_millis(2);
 
 /// The cleaner of a broker.
 #[derive(Debug)]
@@ -176,7 +179,7 @@ impl Control {
 
     fn serve(self: Arc<Self>, number: usize) {
         while !self.is_stopped() && number < self.config.load().running_threads() {
-            if let Some(job) = self.next() {
+            if let Some(job) = self.next().and_then(|job| self.with_current_settings(job)) {
                 // `clean` handled the error.
                 drop(self.clean(&job));
             } else {
@@ -203,10 +206,12 @@ impl Control {
             if is_disk_full {
                 self.roll_large_segment(&log);
             }
-            let now = log.log_dir().clock.now_ms();
+            let now = log.log_dir().clock.earliest_ms();
             let Some(plan) = self.plan(&log, is_disk_full, now) else { continue };
             ratio_max = ratio_max.max(plan.ratio());
-            let is_better = best.as_ref().is_none_or(|(_, best)| plan.ratio() > best.ratio());
+            // Without etcd, only a log on a full disk can be cleaned.
+            let urgency = |plan: &CleaningPlan| (plan.is_disk_full, plan.ratio());
+            let is_better = best.as_ref().is_none_or(|(_, best)| urgency(&plan) > urgency(best));
             if plan.is_due(&log.config_ref()) && is_better {
                 best = Some((log, plan));
             }
@@ -216,6 +221,22 @@ impl Control {
         let (log, plan) = best?;
         let is_mine = self.busy.lock().insert(log.partition().clone());
         is_mine.then(|| Job { log, plan, control: Arc::clone(self) })
+    }
+
+    /// Waits until the settings are confirmed (rule S16), and plans again with them.
+    fn with_current_settings(&self, mut job: Job) -> Option<Job> {
+        let mut confirmation = job.log.log_dir().confirm_settings();
+        while let Err(error) = confirmation.try_recv() {
+            if error == TryRecvError::Closed || self.is_stopped() {
+                return None;
+            }
+            self.stop.wait(CONFIRMATION_POLL);
+        }
+
+        let now = job.log.log_dir().clock.earliest_ms();
+        job.plan = self.plan(&job.log, job.plan.is_disk_full, now)?;
+        let config = job.log.config();
+        (config.cleanup_compact && job.plan.is_due(&config)).then_some(job)
     }
 
     /// Rolls the active segment of a log on a full disk. It may be what has filled the disk, and no append will roll it.

@@ -9,6 +9,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use ketcd_base::{debug, warn};
+use tokio::sync::oneshot::error::TryRecvError;
 
 use super::{LogDirsInner, scrub};
 use crate::log::background::io_threads::join;
@@ -17,6 +18,7 @@ use crate::log::error::Unusable;
 use crate::log::log_dir::LogDir;
 use crate::log::log_dir::hang::{self, Detector};
 use crate::log::log_dir::offset_checkpoints::{Checkpoint, OffsetCheckpoints};
+use crate::log::log_dir::settings_check::Confirmation;
 use crate::log::partition_log::Log;
 use crate::log::partition_log::registry::LogRegistry;
 use crate::log::partition_log::writer_queue::WriterState;
@@ -25,7 +27,7 @@ use crate::sys::host::mapped_file_bytes;
 use crate::types::Millis;
 
 /// Interval of the rounds.
-const ROUND: Duration = Duration::from_secs(1);
+pub(super) const ROUND: Duration = Duration::from_secs(1);
 /// Kafka's checkpoints can only be written whole. To limit that cost, those that may lag are delayed by one round per this many lines.
 const LINES_PER_ROUND: usize = 5_000;
 /// Housekeeping checks that a log still has its active file until this number of seconds after its last append or read.
@@ -94,6 +96,8 @@ fn serve(shared: &Weak<LogDirsInner>, at: usize, stop: &Stop) {
 pub(in crate::log) struct HousekeepingState {
     number: u64,
     next_retention: Millis,
+    /// Set while a retention check waits for it.
+    confirmation: Option<Confirmation>,
     /// Next check for expired producers, on [`crate::types::Clock::elapsed_ms`].
     next_expiry: Millis,
     /// Next write of the high watermarks, on [`crate::types::Clock::elapsed`]. Checked once per round: at most a second late.
@@ -109,8 +113,12 @@ pub(in crate::log) struct HousekeepingState {
 impl HousekeepingState {
     /// Makes all work due that the next round would leave to a later one.
     pub fn make_all_due(&mut self) {
-        *self =
-            Self { next_retention: Millis::MIN, active: std::mem::take(&mut self.active), ..Self::default() };
+        *self = Self {
+            next_retention: Millis::MIN,
+            confirmation: self.confirmation.take(),
+            active: std::mem::take(&mut self.active),
+            ..Self::default()
+        };
     }
 
     /// Gives the logs that have moved to another directory to the rounds of that one.
@@ -121,17 +129,20 @@ impl HousekeepingState {
     }
 
     pub fn next(&mut self, shared: &LogDirsInner, log_dir: &Arc<LogDir>) {
-        let now = shared.clock.now_ms();
+        let now = shared.clock.earliest_ms();
         // The wall clock can be set back.
         let elapsed_ms = shared.clock.elapsed_ms();
-        if elapsed_ms >= self.next_retention {
+        self.retain_if_confirmed(shared, log_dir, now);
+        if elapsed_ms >= self.next_retention && self.confirmation.is_none() {
             // The first check runs one interval after the start, unless a caller requested a round.
             let first = self.next_retention == 0;
             self.next_retention = elapsed_ms.saturating_add(shared.options.retention_check_interval_ms);
-            if !first {
-                retain(shared, log_dir, now);
+            if !first && !with_retention_due(shared, log_dir, now).is_empty() {
+                self.confirmation = Some(log_dir.confirm_settings());
+                self.retain_if_confirmed(shared, log_dir, now);
             }
         }
+
         // ORDER: first, so that a directory counts as settled only if this round sees all of its recovered logs.
         shared.settle(log_dir);
         self.pass_moved_logs_on(&shared.registry, log_dir);
@@ -162,6 +173,21 @@ impl HousekeepingState {
         log_dir.resume_removals();
         self.active.retain(stays_active);
         self.number += 1;
+    }
+
+    /// Completes a retention check when the settings are confirmed (rule S16).
+    fn retain_if_confirmed(&mut self, shared: &LogDirsInner, log_dir: &Arc<LogDir>, now: Millis) {
+        match self.confirmation.as_mut().map(Confirmation::try_recv) {
+            None | Some(Err(TryRecvError::Empty)) => {}
+            Some(Err(TryRecvError::Closed)) => self.confirmation = Some(log_dir.confirm_settings()),
+            Some(Ok(())) => {
+                self.confirmation = None;
+                for log in with_retention_due(shared, log_dir, now) {
+                    // Runs on the log's queue, where failures are reported.
+                    drop(log.apply_retention(now));
+                }
+            }
+        }
     }
 
     /// Returns the checkpoints that may lag and are due now.
@@ -197,13 +223,12 @@ fn stays_active(log: &Arc<Log>) -> bool {
     })
 }
 
-/// Applies retention to logs that have something to delete. Idle logs stay closed.
-fn retain(shared: &LogDirsInner, log_dir: &Arc<LogDir>, now: Millis) {
-    let logs: Vec<Arc<Log>> = shared.logs.lock().values().filter(|log| log.is_in(log_dir)).cloned().collect();
-    for log in logs.iter().filter(|log| log.is_retention_due(now)) {
-        // Runs on the log's queue, where failures are reported.
-        drop(log.apply_retention(now));
-    }
+/// The logs that have something to delete. Idle logs stay closed.
+fn with_retention_due(shared: &LogDirsInner, log_dir: &Arc<LogDir>, now: Millis) -> Vec<Arc<Log>> {
+    let mut logs: Vec<Arc<Log>> =
+        shared.logs.lock().values().filter(|log| log.is_in(log_dir)).cloned().collect();
+    logs.retain(|log| log.is_retention_due(now));
+    logs
 }
 
 fn for_each_segment(logs: &[Arc<Log>], call: fn(&Segment)) {

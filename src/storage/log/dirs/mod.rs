@@ -140,6 +140,10 @@ impl LogDirs {
                 opened.broken.last().map_or_else(|| "none is configured".to_owned(), |(_, why)| why.clone());
             return Err(OpenError::NoDirectory { reason });
         }
+        if let Some(last_ms) = opened.log_dirs.iter().filter_map(|log_dir| log_dir.canary_ms()).max() {
+            options.clock.resume(last_ms);
+        }
+
         let mut directories: Vec<Uuid> = opened.log_dirs.iter().map(|log_dir| log_dir.directory_id).collect();
         opened.last_directories.retain(|id| !directories.contains(id));
         // A directory that cannot be opened may be one of them.

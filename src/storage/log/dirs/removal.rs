@@ -12,17 +12,43 @@ use std::sync::atomic::Ordering;
 
 use super::LogDirs;
 use crate::log::error::Unusable;
+use crate::log::log_dir::gate::PastRemoval;
 use crate::log::log_dir::on_disk::Found;
-use crate::log::log_dir::removals::{Disposal, Removal};
+use crate::log::log_dir::removals::{Deletion, Disposal, Removal};
 use crate::log::partition_log::Log;
-use crate::types::{MaybeFuture, TopicPartition};
+use crate::log::removal_reason::{RemovalReason, UNKNOWN_END};
+use crate::types::{LeaderEpoch, MaybeFuture, TopicPartition};
 
 impl LogDirs {
     /// Deletes a partition's log: its directory is renamed and removed after `file.delete.delay.ms`; readers keep their data. A
     /// new log can be opened under the same name immediately. Completes when the removal is on the disk.
-    pub fn delete_log(&self, log: &Arc<Log>) -> MaybeFuture<Result<(), Unusable>> {
-        let mut logs = self.shared.logs.lock();
-        self.close_and_remove(&mut logs, log, Disposal::Deleted(log.config().file_delete_delay_ms))
+    ///
+    /// If its records are older than `missed_election`, they are set aside instead (rule F3).
+    pub fn delete_log(
+        &self,
+        log: &Arc<Log>,
+        reason: RemovalReason,
+        missed_election: Option<LeaderEpoch>,
+    ) -> MaybeFuture<Result<(), Unusable>> {
+        if missed_election.is_some() {
+            // The log's queue runs this first, which syncs the records.
+            drop(log.close_files());
+        }
+
+        let end = if log.is_recovered() { log.log_end_offset().get() } else { UNKNOWN_END };
+        let deletion = Deletion {
+            reason,
+            offsets: log.log_start_offset().get()..end,
+            delay_ms: log.config().file_delete_delay_ms,
+            missed_election,
+            topic: Some(log.topic_id()),
+        };
+        self.close_and_remove(&mut self.shared.logs.lock(), log, Disposal::Deleted(deletion))
+    }
+
+    /// The last removals of a partition's records on this broker, since its start.
+    pub fn past_removals(&self, partition: &TopicPartition) -> Vec<PastRemoval> {
+        self.shared.log_dirs.iter().flat_map(|log_dir| log_dir.past_removals(partition)).collect()
     }
 
     /// Closes a log and removes its files.
@@ -42,9 +68,24 @@ impl LogDirs {
         step
     }
 
-    /// Deletes the log of a partition that was found on the disk and never opened.
-    pub fn delete_unopened(&self, partition: &TopicPartition) -> MaybeFuture<Result<(), Unusable>> {
-        self.remove_unopened(partition, |_| Disposal::Deleted(0))
+    /// As [`LogDirs::delete_log`], for a log that was found on the disk and never opened.
+    pub fn delete_unopened(
+        &self,
+        partition: &TopicPartition,
+        reason: RemovalReason,
+        missed_election: Option<LeaderEpoch>,
+    ) -> MaybeFuture<Result<(), Unusable>> {
+        self.remove_unopened(partition, |found| {
+            let offsets =
+                found.log_start(partition).get()..found.end.as_ref().map_or(UNKNOWN_END, |end| end.log_end);
+            Disposal::Deleted(Deletion {
+                reason,
+                offsets,
+                delay_ms: 0,
+                missed_election,
+                topic: found.topic_id,
+            })
+        })
     }
 
     /// As [`LogDirs::delete_log`], but the log is synced and kept as a stray, for the reason `why`.

@@ -132,7 +132,7 @@ impl Opened {
                 continue;
             }
             if entry.name.ends_with(DELETE_DIRECTORY_SUFFIX) {
-                log_dir.schedule_delete(vec![entry.name], 0);
+                log_dir.finish_deletion(entry.name);
             } else if entry.name.ends_with(STRAY_DIRECTORY_SUFFIX) {
                 log_dir.renamed_strays.lock().push(RenamedStray::read(&volume, entry.name));
             } else if entry.name.ends_with(FUTURE_DIRECTORY_SUFFIX)

@@ -1,4 +1,4 @@
-//! Strays: logs whose topic id is not in etcd. A broker never removes them: an operator decides.
+//! Strays: logs whose topic id is not in etcd. An operator decides about them. Only those with a [`SetAsideNote`] expire.
 //!
 //! A stray stays in its directory while the partition's name is free. When another topic gets the name, the directory is renamed to
 //! `<topic>-<partition>.<unique>-stray`, as in Apache Kafka. When the topic id is in etcd again, the log is opened unchanged, under the
@@ -8,19 +8,22 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use ketcd_base::info;
 
-use super::LogDirs;
+use super::{LogDirs, housekeeping};
 use crate::log::background::io_threads::Work;
 use crate::log::error::{OpenError, Unusable};
-use crate::log::format::checkpoint;
-use crate::log::format::file_names::{LOG_START_CHECKPOINT, index_of_stray, partition_of_stray};
+use crate::log::format::file_names::{index_of_stray, partition_of_stray};
 use crate::log::log_dir::LogDir;
 use crate::log::log_dir::offset_checkpoints::{Checkpoint, Offsets};
 use crate::log::log_dir::on_disk::{Found, read_topic_id, write_topic_id};
-use crate::log::log_dir::strays::{Extent, NAME_IS_TAKEN, RenamedStray, extent_on_disk, keep};
+use crate::log::log_dir::strays::{
+    Extent, NAME_IS_TAKEN, RenamedStray, SetAsideNote, extent_on_disk, keep, read_offset,
+};
 use crate::log::partition_log::Log;
+use crate::log::removal_reason::RemovalReason;
 use crate::sys::Volume;
 use crate::types::{LeaderEpoch, MaybeFuture, TopicId, TopicPartition};
 
@@ -36,6 +39,7 @@ pub struct Stray {
     pub directory: PathBuf,
     /// Bytes of its files.
     pub size_bytes: u64,
+    pub set_aside: Option<SetAsideNote>,
 }
 
 impl LogDirs {
@@ -68,8 +72,7 @@ impl LogDirs {
             let stray = seen.entry(log_dir.path().join(&name)).or_insert_with(|| describe(log_dir, &name));
             let is_stray = match in_place {
                 Some(partition) => !is_known(&partition, stray.topic_id),
-                // An operator may have removed it.
-                None => log_dir.volume.file_size(&name).is_ok_and(|size| size.is_some()),
+                None => log_dir.still_has_stray(&name),
             };
             if is_stray {
                 strays.push(stray.clone());
@@ -121,13 +124,15 @@ impl LogDirs {
                 continue;
             };
             let failed = |source| OpenError::Io { path: log_dir.path().join(&name), source };
-            let start = log_dir.volume.read(&format!("{name}/{LOG_START_CHECKPOINT}")).map_err(failed)?;
-            // The checkpoint has one entry, under the log's old name.
-            let start = start.and_then(|bytes| checkpoint::decode_offsets(&bytes)?.into_values().next());
             // ORDER: store the start offset before the rename: a crash must not restore deleted records.
             log_dir.forget([partition].into_iter()).map_err(failed)?;
-            let add = |offsets: &mut Offsets| offsets.extend(start.map(|start| (partition.clone(), start)));
-            log_dir.checkpoints.lock().change(Checkpoint::LogStart, &log_dir.volume, add).map_err(failed)?;
+            for kind in [Checkpoint::LogStart, Checkpoint::Cleaner] {
+                let Some(offset) = read_offset(&log_dir.volume, &name, kind).map_err(failed)? else {
+                    continue;
+                };
+                let add = |offsets: &mut Offsets| offsets.extend([(partition.clone(), offset)]);
+                log_dir.checkpoints.lock().change(kind, &log_dir.volume, add).map_err(failed)?;
+            }
             log_dir.volume.rename(&name, &partition.to_string()).map_err(failed)?;
             log_dir.renamed_strays.lock().retain(|other| other.name != name);
             log_dir.root_dirty.store(true, Ordering::Release);
@@ -170,14 +175,30 @@ impl LogDirs {
         Ok(())
     }
 
-    /// Deletes the renamed strays of a topic. Returns the partition number and the pending result of each deletion.
-    pub fn delete_renamed_strays(&self, topic_id: TopicId) -> Vec<(i32, MaybeFuture<Result<(), Unusable>>)> {
-        self.delete_renamed(|_, id| id == Some(topic_id))
+    /// The directories of the strays with a [`SetAsideNote`], except those whose id `is_in_use`. Reads memory only.
+    pub fn set_aside(&self, is_in_use: impl Fn(TopicId) -> bool) -> Vec<(PathBuf, SetAsideNote)> {
+        let mut found = Vec::new();
+        for log_dir in &self.shared.log_dirs {
+            let strays = log_dir.renamed_strays.lock();
+            let unused = strays.iter().filter(|stray| !stray.topic_id.is_some_and(&is_in_use));
+            found.extend(
+                unused.filter_map(|stray| Some((log_dir.path().join(&stray.name), stray.set_aside.clone()?))),
+            );
+        }
+        found
     }
 
-    /// As [`LogDirs::delete_renamed_strays`], for those whose directory and topic id satisfy `is_meant`.
+    /// `log.retention.check.interval.ms`, but no less than a round of the housekeeping.
+    pub fn retention_check_interval(&self) -> Duration {
+        Duration::from_millis(self.shared.options.retention_check_interval_ms.unsigned_abs())
+            .max(housekeeping::ROUND)
+    }
+
+    /// Deletes the renamed strays whose directory and topic id satisfy `is_meant`. Returns the partition number and the pending result of each
+    /// deletion.
     pub fn delete_renamed(
         &self,
+        reason: &RemovalReason,
         is_meant: impl Fn(PathBuf, Option<TopicId>) -> bool,
     ) -> Vec<(i32, MaybeFuture<Result<(), Unusable>>)> {
         let mut deletions = Vec::new();
@@ -190,7 +211,9 @@ impl LogDirs {
             for stray in gone {
                 let index = index_of_stray(&stray.name).unwrap_or_default();
                 let here = Arc::clone(log_dir);
-                let deletion = log_dir.storage.call(Work::Maintenance, move || here.delete_stray(stray));
+                let reason = reason.clone();
+                let deletion =
+                    log_dir.storage.call(Work::Maintenance, move || here.delete_stray(stray, reason));
                 deletions.push((index, deletion.map(|done| done.unwrap_or(Err(Unusable::Closed)))));
             }
         }
@@ -206,6 +229,7 @@ fn describe(log_dir: &LogDir, name: &str) -> Stray {
         topic_id: read_topic_id(&log_dir.volume, name),
         directory: log_dir.path().join(name),
         size_bytes: size_of_files(&log_dir.volume, name),
+        set_aside: SetAsideNote::read(&log_dir.volume, name),
     }
 }
 

@@ -6,12 +6,16 @@ use std::sync::atomic::Ordering;
 
 use super::LogDirs;
 use crate::config::CleanerConfig;
-use crate::log::Cleaned;
 use crate::log::moves::{FutureLog, MoveError};
 use crate::log::partition_log::recovery::verify::DamagedLog;
+use crate::log::{Cleaned, SettingsChecks};
 use crate::types::{MaybeFuture, Millis, TopicPartition};
 
 impl LogDirs {
+    pub fn settings_checks(&self) -> Option<&SettingsChecks> {
+        self.shared.options.settings_checks.as_deref()
+    }
+
     /// Changes the cleaner's configuration, including the number of its threads.
     pub fn configure_cleaner(&self, config: CleanerConfig) {
         self.shared.cleaner.configure(config);

@@ -20,6 +20,8 @@ pub const MOVED_DIRECTORY_SUFFIX: &str = "-moved";
 pub const MOVED_LOG: &str = "ketcd-moved";
 /// ketcd only: name of a complete copy that must not replace the log, in the log's directory.
 pub const REFUSED_COPY: &str = "ketcd-refused-copy";
+/// ketcd only: from which topic and when records were set aside, in the directory of their stray.
+pub const SET_ASIDE_NOTE: &str = "ketcd-set-aside";
 /// Start offsets of leader epochs, in a partition's directory.
 pub const LEADER_EPOCH_CHECKPOINT: &str = "leader-epoch-checkpoint";
 /// A partition's topic id, in its directory.
@@ -46,7 +48,7 @@ pub const RUN_MARKER: &str = "ketcd-run";
 pub const LOG_START_SUMS: &str = "ketcd-log-start-crc";
 /// ketcd only: progress of the scrub of sealed segments.
 pub const SCRUB_PROGRESS: &str = "ketcd-scrub";
-/// ketcd only: written once a second to detect a dead disk.
+/// ketcd only: the time, written once a second to detect a dead disk.
 pub const CANARY: &str = "ketcd-canary";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -8,6 +8,7 @@ use ketcd_base::warn;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::gate;
 use crate::log::error::OpenError;
 use crate::log::format::checkpoint::{self, MetaProperties};
 use crate::log::format::clean_shutdown::{LogEnd, LogEnds};
@@ -126,8 +127,8 @@ pub(in crate::log) fn take_clean_ends(
     let ends = volume.read(ENDS_CHECKPOINT)?;
     if marker.is_some() || ends.is_some() {
         // ORDER: removed durably before the first write of this run.
-        volume.remove_file(CLEAN_SHUTDOWN)?;
-        volume.remove_file(ENDS_CHECKPOINT)?;
+        gate::remove_other_file(volume, CLEAN_SHUTDOWN)?;
+        gate::remove_other_file(volume, ENDS_CHECKPOINT)?;
         volume.sync_directory("")?;
     }
     let Some(marked) = marker.as_deref().and_then(checkpoint::decode_clean_shutdown) else { return Ok(None) };

@@ -1,10 +1,12 @@
 //! One open log directory: its volume, its health, and the state that its logs share. Also the options of directories and logs.
 
+pub(super) mod gate;
 pub(super) mod hang;
 pub(super) mod identity;
 pub(super) mod offset_checkpoints;
 pub(super) mod on_disk;
 pub(super) mod removals;
+pub(super) mod settings_check;
 pub(super) mod strays;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -14,15 +16,17 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicIsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use ketcd_base::{error, warn};
+use ketcd_base::error;
 use parking_lot::Mutex;
 use rustix::io::Errno;
 use uuid::Uuid;
 
+use self::gate::Gate;
 use self::hang::{Hang, Responsiveness};
 use self::identity::PossibleLoss;
 use self::offset_checkpoints::{Checkpoint, OffsetCheckpoints, Offsets};
 use self::removals::Removals;
+use self::settings_check::SettingsChecks;
 use self::strays::RenamedStray;
 use super::background::io_threads::Storage;
 use super::callbacks::Callback;
@@ -32,14 +36,12 @@ use super::segment::Segment;
 use crate::config::CleanerConfig;
 use crate::sys::volume::is_full;
 use crate::sys::{DirectoryLock, SendableFile, Space, Volume};
-use crate::types::{BrokerId, Clock, Millis, TopicPartition};
+use crate::types::{BrokerId, Clock, Millis, TopicPartition, checksum};
 
 /// A disk with less free space than this counts as full: the default of `max.message.bytes`.
 const LARGE_BATCH_BYTES: u64 = 1 << 20;
 /// With less free space than this, segments reserve the space of their files. Otherwise the appends of many logs could use the disk's reserve.
 pub(in crate::log) const SHORT_OF_SPACE_BYTES: u64 = 1 << 30;
-/// When the removal of deleted files is repeated after an error.
-const REMOVE_AGAIN_MS: Millis = 60_000;
 
 /// How to open the log directories.
 #[derive(Debug, Clone)]
@@ -86,6 +88,8 @@ pub struct LogOptions {
     pub cleaner: CleanerConfig,
     /// How sealed segments are scrubbed.
     pub scrub: ScrubOptions,
+    /// `None` if the settings of the logs are always current, because no broker runs.
+    pub settings_checks: Option<Arc<SettingsChecks>>,
 }
 
 impl Default for LogOptions {
@@ -102,6 +106,7 @@ impl Default for LogOptions {
             hang_limit: Duration::MAX,
             cleaner: CleanerConfig::default(),
             scrub: ScrubOptions::default(),
+            settings_checks: None,
         }
     }
 }
@@ -146,7 +151,7 @@ pub(in crate::log) struct LogDir {
     /// Why the directory is offline.
     failure: OnceLock<Arc<str>>,
     on_change: Callback<OnChange>,
-    pending_deletes: Mutex<Vec<PendingDelete>>,
+    gate: Gate,
     /// Directories of stray logs that were renamed because another topic uses their name.
     pub renamed_strays: Mutex<Vec<RenamedStray>>,
     /// Logs whose files are to be removed.
@@ -159,14 +164,6 @@ pub(in crate::log) struct LogDir {
     /// The offset checkpoints as they are on the disk.
     pub checkpoints: Mutex<OffsetCheckpoints>,
     directory_lock: Mutex<Option<DirectoryLock>>,
-}
-
-/// Renamed files that are removed at `due`.
-#[derive(Debug)]
-struct PendingDelete {
-    due: Millis,
-    /// Files and directories.
-    paths: Vec<String>,
 }
 
 impl LogDir {
@@ -200,7 +197,7 @@ impl LogDir {
             cordoned: AtomicBool::new(false),
             failure: OnceLock::new(),
             on_change: Callback::default(),
-            pending_deletes: Mutex::new(Vec::new()),
+            gate: Gate::default(),
             renamed_strays: Mutex::default(),
             removals: Mutex::new(Removals::default()),
             damaged: Mutex::default(),
@@ -313,6 +310,12 @@ impl LogDir {
         self.unwritable.lock().clone()
     }
 
+    /// The time in the file of [`LogDir::write_canary`]. Before its first call, that is the end of the last run.
+    pub fn canary_ms(&self) -> Option<Millis> {
+        let file = self.volume.read(CANARY).ok()??;
+        Some(Millis::from_be_bytes(checksum::strip(CANARY, &file)?.try_into().ok()?))
+    }
+
     /// Writes and syncs a file, to detect a disk that is dead or hangs: writes to maps and to the page cache do not fail (rule S4).
     pub fn write_canary(&self) {
         if self.check().is_err() {
@@ -321,7 +324,7 @@ impl LogDir {
         let write = || -> io::Result<()> {
             let file = self.volume.create_file(CANARY)?;
             let _call = self.volume.pending().begin("write");
-            file.write_at(&self.clock.now_ms().to_be_bytes(), 0)?;
+            file.write_at(&checksum::add(CANARY, self.clock.accepted_ms().to_be_bytes().into()), 0)?;
             file.sync()
         };
         let unwritable = match write() {
@@ -391,28 +394,6 @@ impl LogDir {
         *self.space.lock() = space;
         let free = space.usable_bytes.checked_sub(self.options.reserve_bytes).filter(|free| *free >= bytes);
         free.ok_or_else(|| Unusable::DiskFull { directory: self.path() })
-    }
-
-    /// Schedules renamed files or directories for deletion after `delay_ms`: readers may still use them.
-    pub fn schedule_delete(&self, paths: Vec<String>, delay_ms: Millis) {
-        let due = self.clock.elapsed_ms().saturating_add(delay_ms.max(0));
-        self.pending_deletes.lock().push(PendingDelete { due, paths });
-    }
-
-    /// Removes the scheduled files that are due at `now`, on [`Clock::elapsed_ms`].
-    pub fn delete_due_files(&self, now: Millis) {
-        let due: Vec<_> = self.pending_deletes.lock().extract_if(.., |delete| delete.due <= now).collect();
-        for mut delete in due {
-            delete.paths.retain(|path| {
-                let warn = |error: &io::Error| warn!(%path, %error, "a deleted log cannot be removed");
-                self.volume.remove(path).inspect_err(warn).is_err()
-            });
-            if !delete.paths.is_empty() {
-                // For example, the process has too many open files.
-                delete.due = now.saturating_add(REMOVE_AGAIN_MS);
-                self.pending_deletes.lock().push(delete);
-            }
-        }
     }
 
     /// Adds a sealed segment to the segments open for reading; if there are too many, closes the oldest that are unused.

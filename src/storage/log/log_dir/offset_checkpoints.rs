@@ -5,6 +5,7 @@ use std::io;
 
 use ketcd_base::warn;
 
+use super::gate;
 use crate::log::format::checkpoint;
 use crate::log::format::file_names::{
     CLEANER_CHECKPOINT, LOG_START_CHECKPOINT, LOG_START_SUMS, RECOVERY_POINT_CHECKPOINT,
@@ -83,7 +84,7 @@ impl OffsetCheckpoints {
     pub fn forget_sums(volume: &Volume) -> io::Result<bool> {
         let exist = volume.read(LOG_START_SUMS)?.is_some();
         if exist {
-            volume.remove_file(LOG_START_SUMS)?;
+            gate::remove_other_file(volume, LOG_START_SUMS)?;
             volume.sync_directory("")?;
         }
         Ok(exist)

@@ -2,27 +2,41 @@
 
 use std::fmt::Debug;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ketcd_base::warn;
 use tokio::sync::oneshot;
 
+use super::gate::Permit;
 use super::offset_checkpoints::Checkpoint;
+use super::strays::SetAside;
 use super::{LogDir, strays};
 use crate::log::background::io_threads::Work;
 use crate::log::error::Unusable;
 use crate::log::format::file_names::{DELETE_DIRECTORY_SUFFIX, aside_directory_name};
+use crate::log::format::offset;
+use crate::log::removal_reason::RemovalReason;
 use crate::sys::files::small_file::if_present;
-use crate::types::{Millis, Offset, TopicPartition, random};
+use crate::types::{LeaderEpoch, Millis, Offset, TopicId, TopicPartition, random};
 
 /// What happens to a log's directory.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub(in crate::log) enum Disposal {
-    /// Removed after this delay.
-    Deleted(Millis),
+    Deleted(Deletion),
     /// Kept as a stray with this log start offset, for this reason.
     Stray(Offset, &'static str),
+}
+
+#[derive(Debug, Clone)]
+pub(in crate::log) struct Deletion {
+    pub reason: RemovalReason,
+    pub offsets: Range<i64>,
+    pub delay_ms: Millis,
+    /// An election whose winner may lack records, and with whose log this one may not have been compared.
+    pub missed_election: Option<LeaderEpoch>,
+    pub topic: Option<TopicId>,
 }
 
 /// A log whose files are closed and wait for their removal.
@@ -103,12 +117,44 @@ impl LogDir {
     }
 
     /// Renames a partition's directory and schedules its removal after `delay_ms`.
-    pub(in crate::log) fn set_aside(&self, partition: &TopicPartition, delay_ms: Millis) -> io::Result<()> {
+    pub(in crate::log) fn delete_partition(
+        &self,
+        permit: &Permit,
+        partition: &TopicPartition,
+        delay_ms: Millis,
+    ) -> io::Result<()> {
         let unique = random::uuid().simple().to_string();
         let aside = aside_directory_name(partition, &unique, DELETE_DIRECTORY_SUFFIX);
-        self.volume.rename(&partition.to_string(), &aside)?;
-        self.schedule_delete(vec![aside], delay_ms);
-        Ok(())
+        self.delete_directory(permit, &partition.to_string(), aside, delay_ms)
+    }
+
+    /// A log that ends before an election which it has missed may have the only copy of acknowledged records (rule F3).
+    fn delete_or_set_aside(&self, partition: &TopicPartition, deletion: Deletion) -> io::Result<()> {
+        let Deletion { reason, offsets, delay_ms, missed_election, topic } = deletion;
+        let directory = partition.to_string();
+
+        if let Some((election, topic)) = missed_election.zip(topic) {
+            let start = offset(offsets.start);
+            let Ok(extent) = strays::extent_on_disk(&self.volume, &directory) else {
+                return strays::keep(
+                    self,
+                    partition,
+                    start,
+                    "it cannot be read, and the leader may lack its records",
+                );
+            };
+            if extent.leader_epoch < election && extent.end > start {
+                let stray = topic.of_set_aside(extent.leader_epoch, election);
+                let aside = SetAside { partition, topic, stray, start };
+                if self.volume.file_size(&aside.directory())?.is_none() {
+                    return aside.finish(self, &directory);
+                }
+                return strays::keep(self, partition, start, "the leader may lack its records");
+            }
+        }
+
+        let permit = self.permit(partition, reason, offsets).map_err(io::Error::other)?;
+        self.delete_partition(&permit, partition, delay_ms)
     }
 
     /// Renames the directories and removes the partitions from the checkpoints. Idempotent.
@@ -119,7 +165,7 @@ impl LogDir {
             self.forget_kind(Checkpoint::HighWatermark, removals.iter().map(|removal| &removal.partition));
         for Removal { partition, disposal, .. } in removals {
             let renamed = match disposal {
-                Disposal::Deleted(delay_ms) => self.set_aside(partition, *delay_ms),
+                Disposal::Deleted(deletion) => self.delete_or_set_aside(partition, deletion.clone()),
                 Disposal::Stray(log_start, why) => strays::keep(self, partition, *log_start, why),
             };
             if_present(renamed)?;

@@ -4,18 +4,22 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ketcd_base::warn;
+use serde::{Deserialize, Serialize};
 
 use super::LogDir;
-use super::on_disk::{read_epochs, read_topic_id};
+use super::gate::Permit;
+use super::offset_checkpoints::Checkpoint;
+use super::on_disk::{read_epochs, read_topic_id, write_topic_id};
 use crate::log::error::Unusable;
 use crate::log::format::file_names::{
-    DELETE_DIRECTORY_SUFFIX, LOG_START_CHECKPOINT, STRAY_DIRECTORY_SUFFIX, aside_directory_name,
+    DELETE_DIRECTORY_SUFFIX, SET_ASIDE_NOTE, STRAY_DIRECTORY_SUFFIX, aside_directory_name, partition_of_stray,
 };
 use crate::log::format::{checkpoint, offset};
+use crate::log::removal_reason::{RemovalReason, UNKNOWN_END};
 use crate::log::segment::listing::Listing;
 use crate::log::segment::scan::{ScanOptions, map_segment, scan};
 use crate::sys::Volume;
-use crate::types::{LeaderEpoch, Offset, TopicId, TopicPartition, random};
+use crate::types::{LeaderEpoch, Millis, Offset, TopicId, TopicPartition, checksum, random};
 
 /// Why a stray is renamed.
 pub(in crate::log) const NAME_IS_TAKEN: &str = "another topic uses the name of its directory";
@@ -27,18 +31,71 @@ pub const MAY_COME_BACK: &str = "its deletion can be undone";
 pub(in crate::log) const TWO_LOGS: &str =
     "another log directory has a log of this partition with at least as many records";
 
+const SET_ASIDE_TITLE: &str = "ketcd-set-aside 1";
+
 /// A stray whose directory was renamed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::log) struct RenamedStray {
     /// The directory's name.
     pub name: String,
     pub topic_id: Option<TopicId>,
+    pub set_aside: Option<SetAsideNote>,
+}
+
+/// Marks a stray with records that the winner of an election lacked (rule F3). Only such a stray expires.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetAsideNote {
+    /// The topic whose retention applies.
+    pub topic: TopicId,
+    pub at_ms: Millis,
+    /// The note says nothing about a later stray of the topic that has adopted the directory.
+    directory: String,
+}
+
+impl SetAsideNote {
+    /// Without a readable note, a stray never expires.
+    pub(in crate::log) fn read(volume: &Volume, directory: &str) -> Option<Self> {
+        let file = volume.read(&format!("{directory}/{SET_ASIDE_NOTE}")).ok()??;
+        let note: Self = serde_json::from_slice(checksum::strip(SET_ASIDE_TITLE, &file)?).ok()?;
+        (note.directory == directory).then_some(note)
+    }
+}
+
+/// Records of a partition that become a stray with a [`SetAsideNote`].
+#[derive(Debug, Clone, Copy)]
+pub(in crate::log) struct SetAside<'p> {
+    pub partition: &'p TopicPartition,
+    pub topic: TopicId,
+    /// See [`TopicId::of_set_aside`].
+    pub stray: TopicId,
+    pub start: Offset,
+}
+
+impl SetAside<'_> {
+    /// The same at each attempt, so that an interrupted truncation makes no second copy.
+    pub fn directory(&self) -> String {
+        let unique = self.stray.uuid().as_u128() ^ u128::from(self.start.get().unsigned_abs());
+        aside_directory_name(self.partition, &format!("{unique:032x}"), STRAY_DIRECTORY_SUFFIX)
+    }
+
+    /// Makes the stray of the segments in the directory `from`. The rename is not synced.
+    pub fn finish(&self, log_dir: &LogDir, from: &str) -> std::io::Result<()> {
+        let note =
+            SetAsideNote { topic: self.topic, at_ms: log_dir.clock.latest_ms(), directory: self.directory() };
+        let file = checksum::add_to_json(SET_ASIDE_TITLE, &note);
+        log_dir.volume.write_atomically(&format!("{from}/{SET_ASIDE_NOTE}"), &file)?;
+        write_topic_id(&log_dir.volume, from, self.stray)?;
+        rename_to_stray(log_dir, self.partition, self.start, from, note.directory)?;
+
+        warn!(partition = %self.partition, start = %self.start, stray = %self.stray, "records that the leader may lack are set aside: see ketcd topic strays");
+        Ok(())
+    }
 }
 
 impl RenamedStray {
-    /// Reads the topic id from the disk.
+    /// Reads its topic id and its note from the disk.
     pub fn read(volume: &Volume, name: String) -> Self {
-        Self { topic_id: read_topic_id(volume, &name), name }
+        Self { topic_id: read_topic_id(volume, &name), set_aside: SetAsideNote::read(volume, &name), name }
     }
 }
 
@@ -52,15 +109,33 @@ pub struct Extent {
 }
 
 impl LogDir {
-    pub fn delete_stray(&self, stray: RenamedStray) -> Result<(), Unusable> {
+    /// Whether no operator has removed a renamed stray. Otherwise it causes no further warning. Waits for the disk.
+    pub fn still_has_stray(&self, name: &str) -> bool {
+        let size = self.volume.file_size(name);
+        if matches!(size, Ok(None)) {
+            self.renamed_strays.lock().retain(|stray| stray.name != name || stray.set_aside.is_none());
+        }
+        size.is_ok_and(|size| size.is_some())
+    }
+
+    pub fn delete_stray(&self, stray: RenamedStray, reason: RemovalReason) -> Result<(), Unusable> {
         let kept = stray.name.strip_suffix(STRAY_DIRECTORY_SUFFIX).unwrap_or(&stray.name);
         let aside = format!("{kept}{DELETE_DIRECTORY_SUFFIX}");
         let failed = |error| self.write_error("deletion of a stray log", error);
-        if let Err(error) = self.volume.rename(&stray.name, &aside) {
-            self.renamed_strays.lock().push(stray);
-            return Err(failed(error));
-        }
-        self.schedule_delete(vec![aside], 0);
+
+        let start = read_offset(&self.volume, &stray.name, Checkpoint::LogStart).ok().flatten();
+        let offsets = start.unwrap_or(0)..UNKNOWN_END;
+        // Among the removals of the partition that has this name now, the deletion of a stray would look like its own.
+        let permit = match partition_of_stray(&stray.name) {
+            Some(partition) if matches!(reason, RemovalReason::StrayExpired { .. }) => {
+                self.permit(&partition, reason, offsets)
+            }
+            _ => Permit::new(&stray.name, &reason, &offsets),
+        };
+        let deleted =
+            permit.and_then(|permit| self.delete_directory(&permit, &stray.name, aside, 0).map_err(failed));
+        deleted.inspect_err(|_| self.renamed_strays.lock().push(stray))?;
+
         self.root_dirty.store(true, Ordering::Release);
         self.sync_root().map_err(failed)
     }
@@ -75,14 +150,46 @@ pub(in crate::log) fn keep(
     why: &str,
 ) -> std::io::Result<()> {
     let name = aside_directory_name(partition, &random::uuid().simple().to_string(), STRAY_DIRECTORY_SUFFIX);
-    let start = checkpoint::encode_offsets([(partition, log_start.get())].into_iter());
-    log_dir.volume.write_atomically(&format!("{partition}/{LOG_START_CHECKPOINT}"), start.as_bytes())?;
-    log_dir.volume.rename(&partition.to_string(), &name)?;
+    rename_to_stray(log_dir, partition, log_start, &partition.to_string(), name.clone())?;
     if why != MAY_COME_BACK {
         warn!(%partition, stray = name, "a log is kept as a stray: {why}");
     }
-    log_dir.renamed_strays.lock().push(RenamedStray::read(&log_dir.volume, name));
     Ok(())
+}
+
+fn rename_to_stray(
+    log_dir: &LogDir,
+    partition: &TopicPartition,
+    log_start: Offset,
+    from: &str,
+    name: String,
+) -> std::io::Result<()> {
+    let start = checkpoint::encode_offsets([(partition, log_start.get())].into_iter());
+    let write = |kind: Checkpoint| {
+        log_dir.volume.write_atomically(&format!("{from}/{}", kind.file()), start.as_bytes())
+    };
+    write(Checkpoint::LogStart)?;
+
+    // A topic that adopts it may not be compacted. Its recovery would take the first gap for the end of the log.
+    let may_have_gaps = log_dir.checkpoints.lock().find(Checkpoint::Cleaner, partition).is_some();
+    if may_have_gaps {
+        write(Checkpoint::Cleaner)?;
+    }
+
+    log_dir.volume.rename(from, &name)?;
+    let stray = RenamedStray::read(&log_dir.volume, name);
+    log_dir.renamed_strays.lock().push(stray);
+    Ok(())
+}
+
+/// Reads a checkpoint in the directory of a stray. It has one entry, under the log's old name.
+pub(in crate::log) fn read_offset(
+    volume: &Volume,
+    stray: &str,
+    kind: Checkpoint,
+) -> std::io::Result<Option<i64>> {
+    let file = volume.read(&format!("{stray}/{}", kind.file()))?;
+    Ok(file.and_then(|bytes| checkpoint::decode_offsets(&bytes)?.into_values().next()))
 }
 
 /// The extent of the log in a partition's directory.

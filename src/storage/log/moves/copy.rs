@@ -15,6 +15,7 @@ use crate::log::format::file_names::{
     DELETE_DIRECTORY_SUFFIX, FUTURE_DIRECTORY_SUFFIX, SegmentFile, aside_directory_name,
 };
 use crate::log::log_dir::LogDir;
+use crate::log::log_dir::gate::Permit;
 use crate::log::log_dir::on_disk::{write_epochs, write_topic_id};
 use crate::log::partition_log::Log;
 use crate::log::segment::Segment;
@@ -127,7 +128,9 @@ impl Copy {
         let failed = |error| self.to.write_error("copy of a log", error);
         for base in gone {
             for kind in SegmentFile::ALL {
-                self.to.volume.remove_file(&kind.path(&self.directory, base)).map_err(failed)?;
+                self.to
+                    .delete_file_now(&Permit::UNUSED, &kind.path(&self.directory, base))
+                    .map_err(failed)?;
             }
             self.segments.remove(&base);
         }
@@ -206,9 +209,8 @@ impl LogDir {
     pub fn remove_copy(&self, name: &str) {
         let unique = name.strip_suffix(FUTURE_DIRECTORY_SUFFIX).unwrap_or(name);
         let aside = format!("{unique}{DELETE_DIRECTORY_SUFFIX}");
-        match self.volume.rename(name, &aside) {
-            Ok(()) => self.schedule_delete(vec![aside], 0),
-            Err(error) => warn!(directory = %name, %error, "cannot remove the copy of a log"),
+        if let Err(error) = self.delete_directory(&Permit::UNUSED, name, aside, 0) {
+            warn!(directory = %name, %error, "cannot remove the copy of a log");
         }
     }
 }

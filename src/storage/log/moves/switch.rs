@@ -29,6 +29,7 @@ use crate::log::format::file_names::{
     FUTURE_DIRECTORY_SUFFIX, MOVED_DIRECTORY_SUFFIX, MOVED_LOG, REFUSED_COPY,
 };
 use crate::log::log_dir::LogDir;
+use crate::log::log_dir::gate::{self, Permit};
 use crate::log::log_dir::offset_checkpoints::Checkpoint;
 use crate::log::partition_log::Log;
 use crate::log::partition_log::writer::Writer;
@@ -211,14 +212,14 @@ impl LogDir {
 
     /// Renames a partition's directory, which is deleted after `delay_ms`. Idempotent.
     fn rename_for_deletion(&self, partition: &TopicPartition, delay_ms: Millis) -> io::Result<()> {
-        if_present(self.set_aside(partition, delay_ms))?;
+        if_present(self.delete_partition(&Permit::UNUSED, partition, delay_ms))?;
         // ORDER: the rename is synced before another directory gets the name.
         self.volume.sync_directory("")
     }
 
     /// Removes the note, which is no longer needed. A note that stays does no harm.
     fn forget_note(&self, partition: &TopicPartition) {
-        if let Err(error) = self.volume.remove_file(&format!("{partition}/{MOVED_LOG}")) {
+        if let Err(error) = gate::remove_other_file(&self.volume, &format!("{partition}/{MOVED_LOG}")) {
             debug!(%partition, %error, "cannot remove the note of a move");
         }
     }

@@ -14,6 +14,7 @@ use super::Log;
 use super::writer_queue::WriterState;
 use crate::log::error::Unusable;
 use crate::log::format::file_names::SegmentFile;
+use crate::log::log_dir::gate::{self, Permit};
 use crate::protocol::records::batch::BatchHeader;
 use crate::types::{MaybeFuture, Millis, Offset, TopicPartition};
 
@@ -137,9 +138,10 @@ impl Log {
             Attempt::Append(header, size) => {
                 let header = BatchHeader { base_offset: writer.end.offset, ..header };
                 let log_dir = self.log_dir();
-                writer.make_room(self, &header, size, log_dir.clock.now_ms(), &self.config())?;
+                writer.make_room(self, &header, size, log_dir.clock.latest_ms(), &self.config())?;
                 // Zeros are what the file has after its last batch.
-                let written = writer.file.write_zeros(u64::from(writer.end.position), size as u64);
+                let end = u64::from(writer.end.position);
+                let written = gate::overwrite(&Permit::UNUSED, &writer.file, end..end + size as u64);
                 let written = written.map_err(|error| log_dir.write_error("append", error));
                 written.inspect_err(|error| self.note_not_written(failure.attempt, error))
             }

@@ -13,6 +13,7 @@ pub(super) mod writer;
 pub(super) mod writer_queue;
 
 use std::collections::HashMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU32, AtomicU64, Ordering};
 
@@ -30,8 +31,10 @@ use super::format::clean_shutdown::{LogEnd, UNKNOWN};
 use super::format::leader_epochs::Epochs;
 use super::format::offset;
 use super::log_dir::LogDir;
+use super::log_dir::gate::Permit;
 use super::log_dir::offset_checkpoints::Checkpoint;
 use super::producers::ProducerEntry;
+use super::removal_reason::RemovalReason;
 use super::segment::Segment;
 use crate::config::TopicConfig;
 use crate::types::{LeaderEpoch, MaybeFuture, Millis, Offset, TopicId, TopicPartition};
@@ -318,6 +321,11 @@ impl Log {
     }
 
     pub(super) fn set_segments(&self, segments: Option<Vec<Arc<Segment>>>) {
+        debug_assert!(
+            segments.iter().flatten().is_sorted_by(|one, next| one.base_offset() < next.base_offset()),
+            "the segments of {} are out of order",
+            self.partition
+        );
         self.segments.store(segments.map(Arc::new));
         self.activate();
     }
@@ -348,6 +356,7 @@ impl Log {
     }
 
     pub(super) fn publish_end(&self, end_offset: i64, size_bytes: usize, config: &TopicConfig) {
+        debug_assert!(end_offset >= self.log_end_offset().get(), "an append shortens {}", self.partition);
         self.log_end.store(end_offset, Ordering::Release);
         if config.flush_ack {
             self.syncs.unsynced_bytes.fetch_add(size_bytes, Ordering::AcqRel);
@@ -367,7 +376,17 @@ impl Log {
         }
     }
 
-    pub(super) fn set_log_start(&self, start_offset: i64) {
+    /// Passes a removal of this partition's records through the gate (rule S14).
+    pub fn permit(&self, reason: RemovalReason, offsets: Range<i64>) -> Result<Permit, Unusable> {
+        self.log_dir().permit(&self.partition, reason, offsets)
+    }
+
+    /// Permits the removal of the files before `end`, if the log begins no earlier.
+    pub(super) fn permit_before_start(&self, end: i64) -> Result<Permit, Unusable> {
+        self.permit(RemovalReason::BeforeStart { start: self.log_start_offset() }, 0..end)
+    }
+
+    pub(super) fn set_log_start(&self, _: &Permit, start_offset: i64) {
         self.log_start.fetch_max(start_offset, Ordering::AcqRel);
         self.high_watermark.fetch_max(start_offset, Ordering::AcqRel);
         self.activate();
@@ -375,6 +394,9 @@ impl Log {
 
     /// Sets the offsets after the log was opened or truncated.
     pub(super) fn set_offsets(&self, start: i64, end: i64, recovery_point: i64) {
+        debug_assert!((0..=end).contains(&start), "the log begins at {start} and ends at {end}");
+        debug_assert!(recovery_point <= end, "the log is synced to {recovery_point}, but ends at {end}");
+
         self.log_start.store(start, Ordering::Release);
         self.log_end.store(end, Ordering::Release);
         self.recovery_point.store(recovery_point, Ordering::Release);

@@ -17,6 +17,7 @@ use crate::log::error::{AppendError, Unusable};
 use crate::log::format::file_names::SegmentFile;
 use crate::log::format::{index, offset};
 use crate::log::log_dir::SHORT_OF_SPACE_BYTES;
+use crate::log::log_dir::gate::{self, Permit};
 use crate::log::producers::{Batch, Producers, snapshot, transactions};
 use crate::log::segment::scan::SegmentEnd;
 use crate::log::segment::{Segment, step};
@@ -138,7 +139,7 @@ impl Writer {
             let error = log.log_dir().write_error("append", error);
             if !matches!(error, Unusable::Offline { .. }) {
                 // Recovery must not find a part of the batch behind later ones. What was written has its space, so the zeros need none (rule S1).
-                let _ = self.file.write_zeros(position, size as u64);
+                let _ = gate::overwrite(&Permit::UNUSED, &self.file, position..position + size as u64);
             }
             log.note_not_written(Attempt::Append(*header, size), &error);
             return Err(error.into());
@@ -166,7 +167,7 @@ impl Writer {
             log.assign_epoch(epoch, header.base_offset);
         }
         if header.has_producer_id()
-            && let Some(change) = self.producers.record(header, marker, log.log_dir().clock.now_ms())
+            && let Some(change) = self.producers.record(header, marker, log.log_dir().clock.latest_ms())
             && let Some(aborted) = log.change_transactions(change)
         {
             self.segment.add_aborted(aborted);
@@ -255,19 +256,19 @@ impl Writer {
         let next = Arc::new(Segment::active(Arc::clone(&file), &SegmentEnd::of_empty(base), 0));
         if let Err(full) = next.extend(0, 1, config.segment_bytes, config.preallocate) {
             // If this fails, recovery finds an empty segment, which does no harm.
-            let _ = log.log_dir().volume.remove_file(&path);
+            let _ = log.log_dir().delete_file_now(&Permit::UNUSED, &path);
             return Err(error(full));
         }
         // ORDER: the new file exists before the old one gets its final size, so that an unfinished roll is an empty last segment.
         if let Err(failed) = self.finish_segment(log).and_then(|()| self.write_snapshot(log)) {
             self.segment.unseal();
-            let _ = log.log_dir().volume.remove_file(&path);
+            let _ = log.log_dir().delete_file_now(&Permit::UNUSED, &path);
             return Err(error(failed));
         }
         self.segment = next;
         self.file = file;
         self.end = SegmentEnd::of_empty(base);
-        self.created_ms = log.log_dir().clock.now_ms();
+        self.created_ms = log.log_dir().clock.latest_ms();
         self.jitter_ms = jitter_ms(config);
         log.push_segment(Arc::clone(&self.segment));
         log.sync_soon();
@@ -292,7 +293,7 @@ impl Writer {
     pub fn write_snapshot(&self, log: &Log) -> std::io::Result<()> {
         let path = SegmentFile::Snapshot.path(&log.directory(), self.end.offset);
         let log_dir = log.log_dir();
-        log_dir.volume.write_unless_full(&path, &snapshot::encode(&self.producers, log_dir.clock.now_ms()))
+        log_dir.volume.write_unless_full(&path, &snapshot::encode(&self.producers, log_dir.clock.latest_ms()))
     }
 }
 
@@ -314,7 +315,7 @@ pub(in crate::log) fn write_aborted(log: &Log, segment: &Segment) -> std::io::Re
     match segment.with_aborted(transactions::encode_index) {
         // ORDER: it is on the disk before the producer snapshot at the segment's end.
         Some(bytes) if !bytes.is_empty() => log.log_dir().volume.write_atomically(&path, &bytes),
-        Some(_) => log.log_dir().volume.remove_file(&path),
+        Some(_) => gate::remove_other_file(&log.log_dir().volume, &path),
         None => Ok(()),
     }
 }

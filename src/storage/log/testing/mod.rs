@@ -15,8 +15,8 @@ use uuid::Uuid;
 use crate::config::{CleanerConfig, TopicConfig};
 use crate::log::background::io_threads::Work;
 use crate::log::{
-    AppendInfo, AppendOptions, AppendResult, Log, LogDirs, LogDirsOptions, LogOptions, ReadOptions, Storage,
-    Unusable,
+    AppendInfo, AppendOptions, AppendResult, Log, LogDirs, LogDirsOptions, LogOptions, ReadOptions,
+    RemovalReason, Storage, Unusable,
 };
 use crate::protocol::records::batch::{self, BATCH_HEADER_BYTES, BatchHeader};
 use crate::protocol::records::compression::{self, Codec};
@@ -29,6 +29,9 @@ use crate::types::{
 /// Start time of the tests' manual clocks.
 pub const NOW: i64 = 1_700_000_000_000;
 
+/// A reason that covers all offsets.
+pub const ANY_REASON: RemovalReason = RemovalReason::Damage;
+
 /// Kafka's defaults. Tests change single fields.
 pub fn config() -> TopicConfig {
     TopicConfig::default()
@@ -37,7 +40,7 @@ pub fn config() -> TopicConfig {
 impl Log {
     /// Truncates the log on its queue.
     pub fn truncate_to(self: &Arc<Self>, end: Offset) -> MaybeFuture<Result<(), Unusable>> {
-        self.submit(move |log, state| log.truncate(state, end))
+        self.submit(move |log, state| log.truncate(state, end, ANY_REASON))
     }
 
     /// The first offset on the disk.

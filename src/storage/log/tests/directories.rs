@@ -54,7 +54,7 @@ fn leave_log(fixture: &mut Fixture, clean: bool) {
     append_ok(&log, batch(NOW, &[b"deleted"]));
     append_ok(&log, batch(NOW, &[b"old"]));
     log.update_high_watermark(at(2));
-    log.delete_records_before(at(1)).wait_blocking().unwrap();
+    log.delete_records_before(at(1), "a test").wait_blocking().unwrap();
     drop(log);
     if clean {
         fixture.close()
@@ -74,7 +74,7 @@ fn log_that_is_removed_twice_leaves_the_next_log_of_its_name_alone() {
     };
     append_ok(&open_new(&fixture), batch(NOW, &[b"new"]));
     fixture.dirs().keep_log(&old, "a restore").wait_blocking().unwrap();
-    fixture.dirs().delete_log(&old).wait_blocking().unwrap();
+    fixture.dirs().delete_log(&old, ANY_REASON, None).wait_blocking().unwrap();
     assert!(fixture.file("00000000000000000000.log").exists());
     drop(old);
     fixture.close();
@@ -109,7 +109,7 @@ fn log_of_another_topic_id_is_kept_as_stray() {
         let log = open_new(&fixture);
         log.ready().wait_blocking().unwrap();
         assert_eq!(values(&log), [b"new"]);
-        fixture.dirs().delete_log(&log).wait_blocking().unwrap();
+        fixture.dirs().delete_log(&log, ANY_REASON, None).wait_blocking().unwrap();
         fixture.clock.advance(std::time::Duration::from_secs(3600));
         fixture.dirs().housekeep();
         let strays = fixture.dirs().strays(&[partition_of("t", 0)], no_topic);
@@ -137,7 +137,7 @@ fn open_log_is_kept_as_stray_when_another_topic_gets_its_name() {
     let other = fixture.dirs().open_log(&partition_of("t", 0), topic_id(2), Arc::new(config())).unwrap();
     append_ok(&other, batch(NOW, &[b"new"]));
     assert!(append(&log, batch(NOW, &[b"late"])).is_err());
-    fixture.dirs().delete_log(&other).wait_blocking().unwrap();
+    fixture.dirs().delete_log(&other, ANY_REASON, None).wait_blocking().unwrap();
     let log = fixture.log(config());
     log.ready().wait_blocking().unwrap();
     assert_eq!((log.log_start_offset(), values(&log)), (at(1), vec![b"old".to_vec(), b"more".to_vec()]));
@@ -152,7 +152,7 @@ fn deletion_frees_partition_name_at_once_and_removes_its_offsets() {
     }
     log.flush().wait_blocking().unwrap();
     fixture.dirs().housekeep();
-    fixture.dirs().delete_log(&log).wait_blocking().unwrap();
+    fixture.dirs().delete_log(&log, ANY_REASON, None).wait_blocking().unwrap();
     assert!(append(&log, batch(NOW, &[b"late"])).is_err());
     let again = fixture.log(config());
     append_ok(&again, batch(NOW, &[b"new"]));
@@ -178,11 +178,11 @@ fn log_opened_during_deletion_of_same_partition_waits_until_name_is_free() {
     append_ok(&old, batch(NOW, &[b"old"]));
     let faults = fixture.faults(0);
     faults.set_hold_renames(true);
-    let deleted = fixture.dirs().delete_log(&old);
+    let deleted = fixture.dirs().delete_log(&old, ANY_REASON, None);
     // Two more logs of the same partition while the first deletion still waits.
     let second = fixture.log(config());
     let lost = second.append(batch(NOW, &[b"second"]), LeaderEpoch(0), AppendOptions::default());
-    let deleted_too = fixture.dirs().delete_log(&second);
+    let deleted_too = fixture.dirs().delete_log(&second, ANY_REASON, None);
     let third = fixture.log(config());
     let kept = third.append(batch(NOW, &[b"third"]), LeaderEpoch(0), AppendOptions::default());
     assert!(matches!(kept, MaybeFuture::Pending(_)), "{kept:?}");
@@ -205,7 +205,7 @@ fn close_waits_for_deletions_and_for_logs_that_wait_for_them() {
     let old = fixture.log(config());
     append_ok(&old, batch(NOW, &[b"old"]));
     fixture.faults(0).set_hold_renames(true);
-    let deleted = fixture.dirs().delete_log(&old);
+    let deleted = fixture.dirs().delete_log(&old, ANY_REASON, None);
     let new = fixture.log(config());
     let appended = new.append(batch(NOW, &[b"new"]), LeaderEpoch(0), AppendOptions::default());
     let dirs = fixture.dirs().clone();
@@ -234,7 +234,7 @@ fn concurrent_deletions_share_checkpoint_writes() {
     let faults = fixture.faults(0);
     faults.set_hold_renames(true);
     faults.set_steps_left(Some(1_000_000));
-    let deleted: Vec<_> = logs.iter().map(|log| fixture.dirs().delete_log(log)).collect();
+    let deleted: Vec<_> = logs.iter().map(|log| fixture.dirs().delete_log(log, ANY_REASON, None)).collect();
     eventually_blocking("all logs are closed", || !logs.iter().any(|log| log.is_open()));
     faults.set_hold_renames(false);
     for step in deleted {
@@ -254,7 +254,7 @@ fn failed_deletion_is_retried() {
     let faults = fixture.faults(0);
     // The checkpoint that contains the log cannot be written.
     faults.set_fail_opens(true);
-    let deleted = fixture.dirs().delete_log(&old);
+    let deleted = fixture.dirs().delete_log(&old, ANY_REASON, None);
     let new = fixture.log(config());
     let appended = new.append(batch(NOW, &[b"new"]), LeaderEpoch(0), AppendOptions::default());
     fixture.storage.settle();
@@ -322,7 +322,7 @@ fn log_start_offsets_that_earlier_version_wrote_without_checksums_are_used() {
             append_ok(&log, batch(NOW, &[value]));
         }
         log.update_high_watermark(at(3));
-        log.delete_records_before(at(1)).wait_blocking().unwrap();
+        log.delete_records_before(at(1), "a test").wait_blocking().unwrap();
         fixture.dirs().finish_loading();
         fixture.dirs().housekeep();
         drop(log);

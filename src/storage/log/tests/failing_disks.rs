@@ -241,7 +241,7 @@ fn sync_after_a_deletion_does_not_take_directory_offline() {
     let fixture = Fixture::new();
     let log = fixture.log(config());
     append_ok(&log, batch(NOW, &[b"v"]));
-    fixture.dirs().delete_log(&log).wait_blocking().unwrap();
+    fixture.dirs().delete_log(&log, ANY_REASON, None).wait_blocking().unwrap();
     assert!(matches!(log.flush().wait_blocking(), Err(Unusable::Closed)));
     assert_eq!(fixture.dirs().directories()[0].failed, None);
 }
@@ -307,9 +307,9 @@ fn truncation_and_restart_can_be_repeated_after_they_failed() {
     );
     with_full_disk_at_any_step(
         700,
-        |log| log.restart_at(at(500)).wait_blocking().is_ok(),
+        |log| log.restart_at(at(500), ANY_REASON).wait_blocking().is_ok(),
         |log| {
-            log.restart_at(at(500)).wait_blocking().unwrap();
+            log.restart_at(at(500), ANY_REASON).wait_blocking().unwrap();
             assert_eq!(append_ok(log, batch(NOW, &[b"v"])).first_offset, at(500));
             assert_eq!(values(log), [b"v"]);
         },

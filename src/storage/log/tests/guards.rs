@@ -112,7 +112,7 @@ fn deletion_of_a_log_does_not_remove_records_of_the_next_log_of_its_name() {
         let old = fixture.log(config());
         append_ok(&old, batch(NOW, &[b"old"]));
         let removal = block_threads(&fixture.storage, Work::Remove);
-        let deleted = fixture.dirs().delete_log(&old);
+        let deleted = fixture.dirs().delete_log(&old, ANY_REASON, None);
         let new = fixture.log(config());
         let appended = new.append(batch(NOW, &[b"new"]), LeaderEpoch(0), AppendOptions::default());
         // An append that does not wait for the name is done before the files are removed.

@@ -173,7 +173,7 @@ impl Run {
             }
             Op::DeleteRecords { part } => {
                 let before = self.part(*part).min(self.model.committed).max(self.model.start);
-                let start = self.log.delete_records_before(at(before)).wait_blocking().unwrap();
+                let start = self.log.delete_records_before(at(before), "a test").wait_blocking().unwrap();
                 assert!(start >= at(before));
                 self.model.start = start.get();
             }
@@ -204,7 +204,7 @@ impl Run {
             Op::Restart { at: to } => {
                 let to = self.model.start - 20 + i64::from(*to) % 100;
                 let to = to.max(0);
-                self.log.restart_at(at(to)).wait_blocking().unwrap();
+                self.log.restart_at(at(to), ANY_REASON).wait_blocking().unwrap();
                 let (epoch, stamp) = (self.model.epoch, self.model.stamp);
                 self.model = Model { start: to, end: to, committed: to, epoch, stamp, ..Model::default() };
                 assert_eq!(self.log.latest_epoch(), None);

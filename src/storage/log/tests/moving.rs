@@ -107,7 +107,7 @@ fn fill(log: &Arc<Log>) {
         append_ok(log, idempotent(7, 0, sequence, 1));
     }
     log.update_high_watermark(at(4));
-    log.delete_records_before(at(1)).wait_blocking().unwrap();
+    log.delete_records_before(at(1), "a test").wait_blocking().unwrap();
 }
 
 /// The state that a move must preserve.
@@ -286,7 +286,7 @@ fn deleting_a_log_deletes_its_copy() {
     let log = disks.log();
     fill(&log);
     let held = disks.hold();
-    disks.dirs().delete_log(&log).wait_blocking().unwrap();
+    disks.dirs().delete_log(&log, ANY_REASON, None).wait_blocking().unwrap();
     drop(held);
     disks.wait();
     disks.0.clock.advance(std::time::Duration::from_secs(3600));

@@ -89,7 +89,7 @@ fn data_of_reader_stays_valid_after_deletion_of_its_segment() {
     log.update_high_watermark(log.log_end_offset());
     let held = log.read(at(0), options(1 << 20, 800)).wait_blocking().unwrap();
     let copy: Vec<_> = held.chunks.iter().map(|chunk| chunk.to_vec()).collect();
-    log.delete_records_before(at(700)).wait_blocking().unwrap();
+    log.delete_records_before(at(700), "a test").wait_blocking().unwrap();
     for _ in 0..2 {
         fixture.dirs().housekeep();
         log.settled().wait_blocking().unwrap();
@@ -158,7 +158,7 @@ fn timestamp_lookup_finds_first_record_at_or_after_time_in_every_codec() {
         assert_eq!(log.offset_for_timestamp(NOW, at(0)).wait_blocking().unwrap(), None);
         log.update_high_watermark(at(300));
         for start in [0, 1, 152, 298, 300] {
-            log.delete_records_before(at(start)).wait_blocking().unwrap();
+            log.delete_records_before(at(start), "a test").wait_blocking().unwrap();
             for end in [3, 150, 300] {
                 let left = all.iter().filter(|record| (start..end).contains(&record.offset));
                 let largest = left.max_by_key(|record| (record.timestamp, Reverse(record.offset)));

@@ -216,7 +216,7 @@ fn stalled_socket_keeps_its_bytes_through_a_deletion() {
     let mut fixture = Fixture::new();
     let log = old_log(&mut fixture, config(), BATCHES);
     assert_socket_keeps_its_bytes(&log, || {
-        fixture.dirs().delete_log(&log).wait_blocking().unwrap();
+        fixture.dirs().delete_log(&log, ANY_REASON, None).wait_blocking().unwrap();
         fixture.clock.advance(Duration::from_secs(61));
         fixture.dirs().housekeep();
         append_values(&fixture.log(large(config())), "b", 3);

@@ -98,10 +98,10 @@ fn deleted_records_stay_deleted_after_crash() {
         append_ok(&log, batch(NOW, &[&[0; 300]]));
     }
     log.update_high_watermark(at(8));
-    let error = log.delete_records_before(at(9)).wait_blocking().unwrap_err();
+    let error = log.delete_records_before(at(9), "a test").wait_blocking().unwrap_err();
     assert!(matches!(error, ReadError::OffsetOutOfRange { .. }), "{error}");
-    assert_eq!(log.delete_records_before(at(5)).wait_blocking().unwrap(), at(5));
-    assert_eq!(log.delete_records_before(at(3)).wait_blocking().unwrap(), at(5), "never back");
+    assert_eq!(log.delete_records_before(at(5), "a test").wait_blocking().unwrap(), at(5));
+    assert_eq!(log.delete_records_before(at(3), "a test").wait_blocking().unwrap(), at(5), "never back");
     drop(log);
     fixture.crash();
     fixture.open();
@@ -121,14 +121,14 @@ fn files_of_deleted_records_stay_until_the_next_retention_check_or_the_end() {
     }
     log.update_high_watermark(at(10));
     fixture.clock.advance(Duration::from_secs(2));
-    log.delete_records_before(at(5)).wait_blocking().unwrap();
+    log.delete_records_before(at(5), "a test").wait_blocking().unwrap();
     assert_eq!(log.first_segment_offset(), Some(at(0)), "nor are old records deleted");
 
     // The records are young, and topics with compaction keep old ones: the check finds the files nevertheless.
     log.update_config(Arc::new(TopicConfig { cleanup_delete: false, cleanup_compact: true, ..config }));
     housekeep(&fixture, &log);
     assert_eq!((log.first_segment_offset(), log.log_start_offset()), (Some(at(4)), at(5)));
-    log.delete_records_before(at(7)).wait_blocking().unwrap();
+    log.delete_records_before(at(7), "a test").wait_blocking().unwrap();
     drop(log);
     fixture.close();
     assert!(!fixture.file("00000000000000000004.log").exists());
@@ -152,6 +152,32 @@ fn housekeeping_applies_retention_and_removes_files_after_delay() {
     fixture.clock.advance(Duration::from_secs(61));
     fixture.dirs().housekeep();
     assert!(!fixture.file("00000000000000000000.log.deleted").exists());
+}
+
+/// Rule S16.
+#[test]
+fn retention_waits_until_its_settings_are_confirmed() {
+    let mut fixture = Fixture::new();
+    fixture.options.settings_checks = Some(Arc::default());
+    fixture.reopen_logs();
+    let requests = || block_on(fixture.dirs().settings_checks().unwrap().next());
+    let [short, raised] = [0, 1].map(|index| {
+        let log = fixture.log_of("t", index, TopicConfig { retention_ms: Some(1000), ..config() });
+        append_ok(&log, batch(NOW - 5000, &[b"old"]));
+        log.update_high_watermark(at(1));
+        log
+    });
+
+    housekeep(&fixture, &short);
+    drop(requests());
+    housekeep(&fixture, &short);
+    assert_eq!(short.log_start_offset(), at(0));
+
+    raised.update_config(Arc::new(TopicConfig { retention_ms: None, ..config() }));
+    requests().into_iter().for_each(|request| request.send(()).unwrap());
+    housekeep(&fixture, &short);
+    housekeep(&fixture, &raised);
+    assert_eq!([short.log_start_offset(), raised.log_start_offset()], [at(1), at(0)]);
 }
 
 #[test]

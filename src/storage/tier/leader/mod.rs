@@ -23,7 +23,7 @@ use super::manifest::{Manifest, Term};
 use super::plan::{self, Comparison};
 use super::storage::RemoteStorage;
 use super::store::Bucket as _;
-use crate::log::{Log, Unusable};
+use crate::log::{Log, ReadError, RemovalReason, Unusable};
 use crate::types::{Millis, Offset, task};
 
 /// The most pieces that a manifest lists itself, in about 10 KB: see [`Manifest::base`].
@@ -197,7 +197,7 @@ impl TierLeader {
     }
 
     /// Deletes the copied records before `before`. The next round deletes their objects.
-    pub async fn delete_before(self: &Arc<Self>, before: Offset) -> TierResult {
+    pub async fn delete_before(self: &Arc<Self>, before: Offset, who: &str) -> TierResult {
         if self.storage.store.is_read_only() {
             return Err(TierError::ReadOnly);
         }
@@ -207,14 +207,22 @@ impl TierLeader {
             loaded => drop(loaded?),
         }
         let leader = Arc::clone(self);
+        let reason = RemovalReason::DeleteRecords { who: who.to_owned() };
         let delete = async move {
             // Most requests that fail should have no effect.
             leader.storage.store.check().await?;
             let mut fence = leader.fence.lock().await;
-            fence.trim(before);
+            leader.trim(&mut fence, before, reason)?;
             leader.commit(&mut fence).await
         };
         self.storage.run(delete).await
+    }
+
+    /// Gives up the records before `start`, in both tiers.
+    fn trim(&self, fence: &mut Fence, start: Offset, reason: RemovalReason) -> Result<(), ReadError> {
+        let permit = self.log.permit(reason, fence.wanted().start.get()..start.get())?;
+        fence.trim(&permit, start);
+        Ok(())
     }
 
     async fn commit(&self, fence: &mut Fence) -> TierResult {

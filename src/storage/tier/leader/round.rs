@@ -7,7 +7,7 @@ use std::time::Duration;
 use ketcd_base::debug;
 
 use super::{Failure, TierLeader};
-use crate::log::ReadError;
+use crate::log::{ReadError, RemovalReason};
 use crate::tier::error::{TierError, TierResult};
 use crate::tier::fence::newest_manifest;
 use crate::tier::manifest::Manifest;
@@ -110,14 +110,30 @@ impl Rounds<'_> {
 
     /// Needs no store, so the disk does not fill up with expired records during an outage.
     async fn apply_retention(&mut self) -> TierResult {
+        let leader = self.leader;
+        let wanted = Arc::clone(leader.fence.lock().await.wanted());
+        let is_due = self.plan(&wanted, |planner| planner.retained_from()).await? > wanted.start;
+        // Rule S16.
+        if is_due
+            && leader.resigned.run_until_cancelled(leader.log.has_current_settings()).await == Some(true)
+        {
+            self.trim_expired().await?;
+        }
+
+        let start = leader.manifest().map_or(Offset::ZERO, |manifest| manifest.start);
+        leader.raise_local_start(start, RemovalReason::BeforeStart { start }).await;
+        Ok(())
+    }
+
+    async fn trim_expired(&mut self) -> TierResult {
         let mut fence = self.leader.fence.lock().await;
-        let start = self.plan(fence.wanted(), |planner| planner.retained_from()).await?;
+        let (start, reason) = self
+            .plan(fence.wanted(), |planner| (planner.retained_from(), planner.retention_reason()))
+            .await?;
         if start > fence.wanted().start {
-            fence.trim(start);
+            self.leader.trim(&mut fence, start, reason)?;
             self.leader.publish(fence.wanted());
         }
-        let start = self.leader.manifest().map_or(Offset::ZERO, |manifest| manifest.start);
-        self.leader.raise_local_start(start).await;
         Ok(())
     }
 
@@ -151,14 +167,14 @@ impl Rounds<'_> {
     async fn evict(&mut self) -> TierResult {
         let Some(confirmed) = self.leader.fence.lock().await.confirmed().cloned() else { return Ok(()) };
         let start = self.plan(&confirmed, |planner| planner.local_from()).await?;
-        self.leader.raise_local_start(start).await;
+        self.leader.raise_local_start(start, RemovalReason::Eviction { copied_end: confirmed.end }).await;
         Ok(())
     }
 
     /// Decides by `manifest` and the present state of the log.
     async fn plan<T>(&mut self, manifest: &Manifest, decide: fn(Planner<'_>) -> T) -> TierResult<T> {
         self.observe(manifest.end).await?;
-        let (config, now) = (self.leader.log.config(), self.leader.storage.clock.now_ms());
+        let (config, now) = (self.leader.log.config(), self.leader.storage.clock.earliest_ms());
         Ok(decide(Planner { manifest, local: &self.local, config: &config, now }))
     }
 
@@ -174,7 +190,7 @@ impl Rounds<'_> {
             local.uncopied = uncopied;
             self.leader.status.lock().oldest_uncopied_ms = oldest_ms;
             if self.summarized.replace((from, end)).is_none_or(|(_, before)| before != end) {
-                local.idle_since_ms = clock.now_ms();
+                local.idle_since_ms = clock.earliest_ms();
             }
         }
         let sealed = local.uncopied.iter().rfind(|it| it.is_sealed && !log.config().remote_copy_disable);
@@ -187,10 +203,10 @@ impl Rounds<'_> {
 }
 
 impl TierLeader {
-    async fn raise_local_start(&self, to: Offset) {
+    async fn raise_local_start(&self, to: Offset, reason: RemovalReason) {
         // Tiering may have been disabled during the round.
         if to > self.log.log_start_offset() && !self.has_resigned() {
-            self.log.raise_log_start(to).await;
+            self.log.raise_log_start(to, reason).await;
             self.listener.upgrade().inspect(|listener| listener.evicted());
         }
     }

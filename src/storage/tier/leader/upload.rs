@@ -44,7 +44,7 @@ impl TierLeader {
         store.put_parts(&piece.log_name(&self.prefix), parts).await?;
         let meta = PieceMeta::new(reader.blocks, aborted, snapshot).encode();
         let piece =
-            Piece { meta_bytes: meta.len(), uploaded_ms: self.storage.clock.now_ms(), ..reader.piece };
+            Piece { meta_bytes: meta.len(), uploaded_ms: self.storage.clock.latest_ms(), ..reader.piece };
         store.put(&piece.meta_name(&self.prefix), meta.into()).await?;
         events::REMOTE_COPIED_BYTES.add(piece.size_bytes as f64);
         Ok((piece, reader.epochs, reader.last_crc))

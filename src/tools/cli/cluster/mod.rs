@@ -40,7 +40,7 @@ commands! {
         Drain(drain::DrainArgs) => drain::run,
         /// Distribute replicas and leaders evenly over all brokers
         Rebalance(rebalance::RebalanceArgs) => rebalance::run,
-        /// Elect the preferred leaders, or with --unclean any replica of partitions without a leader
+        /// Elect the preferred leaders, or with --unclean the most complete replica of partitions without a leader
         Elect(elect::ElectArgs) => elect::run,
         /// Remove a stopped broker from the metadata
         Unregister(unregister::UnregisterArgs) => unregister::run,

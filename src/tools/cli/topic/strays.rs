@@ -17,7 +17,8 @@ Examples:
   ketcd topic strays
   ketcd topic strays -o json | jq -r '.[].directory'
 
-Brokers keep logs whose topic is missing in etcd, for example after the data of etcd was lost. ketcd topic adopt creates a topic with these \
+Brokers keep logs whose topic is missing in etcd, for example after the data of etcd was lost. They also set records aside that the winner of an \
+election lacks; only these expire, after the retention of their topic. ketcd topic adopt creates a topic with these \
 logs and their records. ketcd topic delete --id deletes them on all brokers. ketcd log dump prints the records of one log.")]
 pub struct StraysArgs {
     #[command(flatten)]
@@ -81,11 +82,26 @@ pub async fn run(args: StraysArgs) -> Outcome {
         Format::Json => {}
         _ if topics.is_empty() => message!("no stray logs: the topics of all logs are in etcd"),
         Format::Plain => {}
-        _ => {
-            message!("{} missing in etcd; for help: ketcd topic strays --help", count(topics.len(), "topic"))
-        }
+        _ => print_next_steps(&topics),
     }
     Ok(())
+}
+
+fn print_next_steps(topics: &BTreeMap<Option<TopicId>, Vec<&StrayOfBroker>>) {
+    let mut missing = 0;
+    for (id, strays) in topics {
+        match id {
+            Some(id) if strays.iter().any(|stray| stray.log.set_aside_ms.is_some()) => {
+                message!(
+                    "set aside after an election, until the topic's retention has passed; to read them: ketcd topic adopt {id} --name NEW"
+                );
+            }
+            _ => missing += 1,
+        }
+    }
+    if missing > 0 {
+        message!("{} missing in etcd; for help: ketcd topic strays --help", count(missing, "topic"));
+    }
 }
 
 async fn find(cluster: &mut Cluster) -> Outcome<Vec<StrayOfBroker>> {

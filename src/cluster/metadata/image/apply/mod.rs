@@ -18,6 +18,7 @@ use crate::metadata::keys::{
     KeyError, Keys, PartitionImage, ProducerIdsValue, Record, ReplicaEntry, TopicNameValue, TopicValue,
     ValueError,
 };
+use crate::metadata::tiers;
 use crate::security::authorizer::{AclEntry, Operation, Permission};
 use crate::types::{BrokerEpoch, BrokerId, ControllerEpoch, PartitionEpoch, TopicId};
 
@@ -319,7 +320,12 @@ impl Builder<'_> {
             }
             Key::Config(entity) => {
                 let config = Record::<ConfigValue>::decode(value)?.value;
-                image.configs.insert(entity.clone(), Arc::new(config.entries));
+                tiers::check_entries(entity, &config.entries)?;
+                if config.entries.is_empty() && key.stays_when_empty() {
+                    image.configs.remove(entity);
+                } else {
+                    image.configs.insert(entity.clone(), Arc::new(config.entries));
+                }
             }
             Key::Acls(resource) => {
                 let acls = Record::<AclsValue>::decode(value)?.value;
@@ -357,7 +363,7 @@ impl Builder<'_> {
             Key::Config(entity) => drop(image.configs.remove(entity)),
             Key::Acls(resource) => drop(Arc::make_mut(&mut image.acls).remove(resource)),
             Key::Held(key) => drop(image.held.remove(key.as_ref())),
-            // ketcd never deletes the cluster key; a wiped etcd is detected by its revision.
+            // ketcd never deletes the cluster key; the watch refuses an etcd without it.
             Key::Cluster | Key::BrokerLast(_) | Key::BrokerAutoId(_) | Key::ProducerIds | Key::Audit(_) => {}
         }
     }
@@ -476,5 +482,7 @@ impl Builder<'_> {
 fn as_assigned(value: &TopicValue, partition: i32, replicas: &[BrokerId]) -> PartitionImage {
     let entry = |broker: &BrokerId| ReplicaEntry { id: *broker, epoch: value.epoch_of(*broker, partition) };
     let assigned = PartitionImage::assigned(replicas.iter().map(entry).collect());
-    PartitionImage { leader_epoch: value.leader_epoch, ..assigned }
+    // An adopted or undeleted topic begins with the logs that could be found.
+    let unclean_epoch = (value.leader_epoch.get() > 0).then_some(value.leader_epoch);
+    PartitionImage { leader_epoch: value.leader_epoch, unclean_epoch, ..assigned }
 }

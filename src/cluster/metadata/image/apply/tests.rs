@@ -3,7 +3,7 @@ use uuid::Uuid;
 
 use super::*;
 use crate::metadata::features::KETCD_VERSION;
-use crate::metadata::image::compare::{differences, older_record};
+use crate::metadata::image::compare::older_record;
 use crate::types::{BrokerId, TopicName};
 
 const TOPIC: &str = "ASNFZ4mrze_-3LqYdlQyEA";
@@ -160,7 +160,6 @@ fn a_full_read_gives_the_same_image_as_the_events() {
     let Applied { image: read, anomalies } = from_snapshot(&keys(), &entries, 8);
     assert_eq!(anomalies, []);
     assert_eq!(read, watched);
-    assert_eq!(differences(&read, &watched), 0);
     assert_eq!(read.controller, Some((BrokerId(1), ControllerEpoch(4))));
     assert_eq!(read.brokers[&BrokerId(1)].epoch, BrokerEpoch(3));
     assert_eq!(read.intact[&BrokerId(1)], BrokerEpoch(3));

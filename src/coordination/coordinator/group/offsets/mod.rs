@@ -20,6 +20,7 @@ use super::command::{
 use super::context::{Context, TransactionPart};
 use super::records::{OffsetCommitValue, Record};
 use crate::metadata::image::ClusterImage;
+use crate::metadata::restore::held;
 use crate::protocol::error::ErrorCode;
 use crate::protocol::records::marker::EndMarker;
 use crate::types::mutation::{Mutation, mutated};
@@ -288,7 +289,7 @@ impl Offsets {
         offset_expiration: OffsetExpiration,
         reads: impl Fn(&str) -> bool,
     ) -> bool {
-        let now = context.now.wall_ms;
+        let now = context.now.earliest_ms();
         let retention_ms = context.settings.offsets_retention_ms;
         if offset_expiration != OffsetExpiration::InUse {
             let mut topic_read: Option<(&Name, bool)> = None;
@@ -337,11 +338,13 @@ impl Offsets {
             let gone = |id| is_gone(image, &topic, if id == TopicId::ZERO { last_id } else { id });
             let records_left = STEP_TOMBSTONES_MAX.saturating_sub(context.result.records.len());
             let stale = self.table.of_topic(&topic).filter(|(_, _, entry)| gone(entry.topic_id));
-            // A tombstone would also delete a pending offset, which belongs to the present topic. And a deleted topic may come back.
+            // A tombstone would also delete a pending offset, which belongs to the present topic. And a deleted topic may come back,
+            // as may one that has vanished in a restore.
             let mut are_kept = false;
             let stale = stale.filter(|(key, group, entry)| {
                 let is_kept = self.pending.contains(group, &topic, key.partition)
-                    || image.undo(entry.topic_id).is_some();
+                    || image.undo(entry.topic_id).is_some()
+                    || held::has_vanished(image, &topic);
                 are_kept |= is_kept;
                 !is_kept
             });

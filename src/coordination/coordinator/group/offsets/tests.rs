@@ -29,7 +29,7 @@ impl World {
     fn step<T>(&mut self, act: impl FnOnce(&mut Offsets, &mut Context<'_>) -> T) -> T {
         let (mut timers, mut result) = (Timers::default(), CoordinatorResult::default());
         let mut context = Context {
-            now: Now { wall_ms: self.wall_ms, elapsed_ms: 0 },
+            now: Now { wall_ms: self.wall_ms, elapsed_ms: 0, uncertainty_ms: 0 },
             epoch: LeaderEpoch(1),
             batch_bytes_max: usize::MAX,
             settings: &self.settings,

@@ -19,7 +19,7 @@ use crate::broker::context::image_updates::ImageUpdates;
 use crate::broker::context::partitions::PartitionId;
 use crate::broker::peers::Peers;
 use crate::client::reports::{Problem, ProblemKind};
-use crate::log::Stray;
+use crate::log::{RemovalReason, Stray};
 use crate::metadata::PartitionOutcome;
 use crate::metadata::image::{ClusterImage, SelectedTopics, TopicImage};
 use crate::metadata::restore::held;
@@ -60,7 +60,7 @@ struct Waiting {
 /// Elects leaders by their logs after etcd was restored.
 pub struct AfterRestore {
     cx: Arc<BrokerContext>,
-    peers: Arc<Peers>,
+    pub(in crate::broker) peers: Arc<Peers>,
     restored_topics: Mutex<SelectedTopics>,
     /// The last restore after which the logs that are not assigned here were set aside.
     pub(in crate::broker) set_aside_after: Mutex<Option<(u32, i64)>>,
@@ -207,7 +207,11 @@ impl AfterRestore {
             }
             if self.cx.log_dirs.extent(&stray).is_ok_and(|extent| extent.end == Offset::ZERO) {
                 // It never had a record. The deletion logs its errors.
-                drop(self.cx.log_dirs.delete_renamed(|directory, _| directory == stray.directory));
+                drop(
+                    self.cx
+                        .log_dirs
+                        .delete_renamed(&RemovalReason::Unused, |directory, _| directory == stray.directory),
+                );
             } else if state.is_none() {
                 added.insert(id);
             } else if let Err(error) = self.cx.log_dirs.separate_from_topic(&stray) {

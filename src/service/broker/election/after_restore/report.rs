@@ -7,22 +7,15 @@ use ketcd_base::debug;
 
 use super::AfterRestore;
 use crate::broker::context::partitions::PartitionId;
+use crate::broker::election::by_logs::{add_report, compared_log, restored_log};
 use crate::broker::strays::extent_of;
 use crate::client::reports::{
     RESTORED_LOGS_ENTRY, RESTORED_REPLICAS_ENTRY, RestoredLog, RestoredLogs, STRAYS_ENTRY, StrayLog,
 };
-use crate::log::Extent;
 use crate::metadata::image::ClusterImage;
 use crate::replication::restored::{ComparedLog, ComparedLogs};
 use crate::replication::{OfflineReason, Partition, Role};
-use crate::types::{BrokerId, LeaderEpoch, Offset, TopicId};
-
-const fn restored_log(
-    (topic_id, partition): PartitionId,
-    ComparedLog { extent, may_lead }: ComparedLog,
-) -> RestoredLog {
-    RestoredLog { topic_id, partition, leader_epoch: extent.leader_epoch, end_offset: extent.end, may_lead }
-}
+use crate::types::{BrokerId, Offset, TopicId};
 
 /// The reports of the brokers that have responded.
 #[derive(Debug, Default)]
@@ -36,10 +29,7 @@ pub struct LogReports {
 
 impl LogReports {
     fn add(&mut self, broker: BrokerId, report: RestoredLogs) {
-        for RestoredLog { topic_id, partition, leader_epoch, end_offset: end, may_lead } in report.logs {
-            let log = ComparedLog { extent: Extent { leader_epoch, end }, may_lead };
-            self.logs.entry((topic_id, partition)).or_default().insert(broker, log);
-        }
+        add_report(&mut self.logs, broker, report.logs);
         self.complete.extend(report.is_complete.then_some((broker, report.unknown)));
     }
 
@@ -115,7 +105,7 @@ impl AfterRestore {
     /// The logs of the partitions that restored records assign to this broker; `None` for those that cannot be compared now.
     fn logs_of_replicas(&self, image: &Arc<ClusterImage>) -> BTreeMap<PartitionId, Option<ComparedLog>> {
         let log =
-            |(id, index): PartitionId| compared_log(self.cx.partitions.topic_by_id(id)?.partition(index)?);
+            |(id, index): PartitionId| settled_log(self.cx.partitions.topic_by_id(id)?.partition(index)?);
         self.restored_replicas(image, self.cx.id()).map(|partition| (partition, log(partition))).collect()
     }
 
@@ -177,23 +167,14 @@ impl AfterRestore {
 }
 
 /// `None` while the log may still grow, or is being recovered.
-fn compared_log(partition: &Arc<Partition>) -> Option<ComparedLog> {
-    if matches!(partition.offline_state(), Some((OfflineReason::Gone, _))) {
-        return Some(ComparedLog { may_lead: false, ..ComparedLog::NONE });
-    }
-    let log = partition.log();
+fn settled_log(partition: &Arc<Partition>) -> Option<ComparedLog> {
     let has_no_leader = matches!(partition.role(), Role::NotLeader { leader: None, .. });
-    if !(has_no_leader && log.is_ready() && log.is_settled()) {
-        return None;
+    let is_gone = matches!(partition.offline_state(), Some((OfflineReason::Gone, _)));
+    if is_gone {
+        Some(ComparedLog::OFFLINE)
+    } else if has_no_leader && partition.log().is_settled() {
+        compared_log(partition)
+    } else {
+        None
     }
-    let damaged = log.damaged_records().map(|damaged| damaged.from);
-    let leader_epoch = match damaged {
-        Some(from) => Offset::new(from.get() - 1).and_then(|last| log.epoch_of(last)),
-        None => log.latest_epoch(),
-    };
-    let extent = Extent {
-        leader_epoch: leader_epoch.unwrap_or(LeaderEpoch(-1)),
-        end: damaged.unwrap_or_else(|| log.log_end_offset()),
-    };
-    Some(ComparedLog { extent, may_lead: partition.offline_state().is_none() })
 }

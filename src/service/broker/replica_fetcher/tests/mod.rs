@@ -394,7 +394,7 @@ async fn follower_restarts_at_log_start_of_leader_after_long_absence() {
     let log = first.partitions[0].log();
     eventually("committed", async || log.high_watermark() == at(12)).await;
     // Delete up to the middle of the last batch.
-    log.delete_records_before(at(10)).wait_blocking().unwrap();
+    log.delete_records_before(at(10), "a test").wait_blocking().unwrap();
     let fetchers = fetchers_with(keys());
     follow(&fetchers, &follower, &image, &state);
     let mine = follower.partitions[0].log();
@@ -411,7 +411,11 @@ async fn empty_replica_that_begins_after_the_leader_copies_its_first_records_too
         let (first, follower) = (Replica::new(0, 1, &config), Replica::new(ME, 1, &config));
         fill(&first.partitions[0], &[(1, 0)], 8);
         // For example, its directory was deleted while the broker was away, and its high watermark was not.
-        follower.partitions[0].log().restart_at(at(begin)).wait_blocking().unwrap();
+        follower.partitions[0]
+            .log()
+            .restart_at(at(begin), crate::log::testing::ANY_REASON)
+            .wait_blocking()
+            .unwrap();
         let served = Leader::new(first.partitions.clone());
         let socket = served.serve().await;
         let (state, image) = (record(0, 1, &[0]), image(&[(0, &socket.address)]));

@@ -12,7 +12,7 @@ use crate::log::partition_log::Log;
 use crate::log::partition_log::writer::Writer;
 use crate::log::partition_log::writer_queue::{Closed, WriterState};
 use crate::sys::files::small_file::if_present;
-use crate::types::{MaybeFuture, Millis};
+use crate::types::MaybeFuture;
 
 impl Log {
     /// Writes the indexes, the producer snapshot and the epochs, then syncs and closes the files. The recovery point is then the log end.
@@ -26,7 +26,7 @@ impl Log {
     pub(super) fn close_now(self: &Arc<Self>, state: &mut WriterState) -> Result<Option<LogEnd>, Unusable> {
         if self.has_deleted_segments() {
             // The retention check does not open a log to find deleted segments. After an error, the next use of the log finds them.
-            let _ = self.delete_segments(state, Millis::MIN);
+            let _ = self.delete_segments_before_start(state);
         }
         let writer = match state {
             WriterState::Open(writer) => writer,

@@ -13,6 +13,7 @@ use crate::log::format::file_names::{DELETED_SUFFIX, PARTITION_METADATA, Segment
 use crate::log::format::index::OffsetIndex;
 use crate::log::format::leader_epochs::Epochs;
 use crate::log::format::{checkpoint, offset};
+use crate::log::log_dir::gate::{self, Permit};
 use crate::log::log_dir::offset_checkpoints::Checkpoint;
 use crate::log::log_dir::on_disk::{read_epochs, read_topic_id, write_epochs};
 use crate::log::log_dir::strays::{NAME_IS_TAKEN, keep};
@@ -20,12 +21,12 @@ use crate::log::partition_log::Log;
 use crate::log::partition_log::writer::{Writer, jitter_ms};
 use crate::log::partition_log::writer_queue::Closed;
 use crate::log::producers::Producers;
+use crate::log::removal_reason::{RemovalReason, UNKNOWN_END};
 use crate::log::segment::Segment;
 use crate::log::segment::listing::Listing;
 use crate::log::segment::scan::{Scan, ScanOptions, SegmentEnd, index_of, scan};
 use crate::protocol::records::batch::BatchHeader;
 use crate::sys::DataFile;
-use crate::sys::volume::is_full;
 use crate::types::mutation::{Mutation, mutated};
 use crate::types::{LeaderEpoch, Offset};
 
@@ -112,7 +113,7 @@ pub(in crate::log) fn writer_after(log: &Log, file: Arc<DataFile>, found: Scan, 
         file,
         end,
         producers: Producers::default(),
-        created_ms: log.log_dir().clock.now_ms(),
+        created_ms: log.log_dir().clock.latest_ms(),
         jitter_ms: jitter_ms(&log.config()),
     }
 }
@@ -184,7 +185,7 @@ fn recover(log: &Arc<Log>, accepts_damage: bool, has_readers: bool) -> Result<Op
     raise_start_past_deleted(log, &listing)?;
     let start = log.log_start_offset().get();
     for name in &listing.left_behind {
-        log.log_dir().volume.remove_file(&format!("{}/{name}", log.directory()))?;
+        gate::remove_other_file(&log.log_dir().volume, &format!("{}/{name}", log.directory()))?;
     }
     if listing.bases.is_empty() {
         forget_epochs(log)?;
@@ -200,8 +201,9 @@ fn recover(log: &Arc<Log>, accepts_damage: bool, has_readers: bool) -> Result<Op
     if start > end {
         // All remaining records were deleted before the stop: the log continues empty at its start offset.
         warn!(partition = %log.partition(), start, end, "the log ends before its start offset; it continues empty at that offset");
+        let permit = log.permit_before_start(end)?;
         for base in &listing.bases {
-            remove_segment(log, *base)?;
+            remove_segment(log, &permit, *base)?;
         }
         remove_snapshots(log)?;
         forget_epochs(log)?;
@@ -239,7 +241,7 @@ fn raise_start_past_deleted(log: &Log, listing: &Listing) -> Result<(), Unusable
     let mut bases = deleted.filter_map(|name| SegmentFile::Log.base_offset(name));
     if log.log_start_offset().get() < first && bases.any(|base| base < first) {
         log.store_offset(Checkpoint::LogStart, offset(first))?;
-        log.set_log_start(first);
+        log.set_log_start(&Permit::UNUSED, first);
     }
     Ok(())
 }
@@ -291,8 +293,11 @@ fn recover_segments(
             found.stopped_by.is_none()
                 && (found.end.offset == next || (gaps && is_whole && found.end.offset < next))
         });
-        if !continues && next_base.is_some_and(|next| next <= log.log_start_offset().get()) {
-            *listing = remove_deleted_segments(log, bases.iter().take(at + 1))?;
+        if !continues
+            && let Some(next) = next_base
+            && next <= log.log_start_offset().get()
+        {
+            *listing = remove_deleted_segments(log, &bases, next)?;
             return recover_segments(log, listing, accepts_damage, has_readers);
         }
         if !continues && !accepts_damage {
@@ -306,13 +311,19 @@ fn recover_segments(
             Some(_) if is_whole => file,
             _ => volume.open_to_change(&path)?,
         };
+        let has_rest = !continues && (found.stopped_by.is_some() || next_base.is_some());
+        let permit =
+            if has_rest { permit_for_rest(log, found.end.offset, accepts_damage)? } else { Permit::UNUSED };
         if !is_whole {
             if let Some(reason) = &found.stopped_by {
                 warn!(partition = %log.partition(), segment = base, position = found.end.position, bytes = size - u64::from(found.end.position), reason, "incomplete batch at the end of the log is truncated");
             }
             let end = u64::from(found.end.position);
-            let cut = if keeps_size { file.write_zeros(end, size - end) } else { file.set_size(end) };
-            cut?;
+            if keeps_size {
+                gate::overwrite(&permit, &file, end..size)?;
+            } else {
+                gate::cut_file(&permit, &file, end)?;
+            }
         }
         if let Some(next) = continued {
             // The next sync covers only files that are open, and then counts everything as synced.
@@ -328,7 +339,7 @@ fn recover_segments(
         }
         for later in bases.iter().skip(at + 1) {
             warn!(partition = %log.partition(), segment = later, "segment after the incomplete batch is removed");
-            remove_segment(log, *later)?;
+            remove_segment(log, &permit, *later)?;
         }
         listing.bases.truncate(at + 1);
         log.change_epochs(|known| {
@@ -342,15 +353,24 @@ fn recover_segments(
     Err(Unusable::Closed.into())
 }
 
+/// Permits the removal of all that follows the good batches, which end at `end`.
+fn permit_for_rest(log: &Log, end: i64, accepts_damage: bool) -> Result<Permit, Unusable> {
+    let recovery_point = log.recovery_point();
+    let reason = if accepts_damage {
+        RemovalReason::Damage
+    } else {
+        RemovalReason::IncompleteWrite { recovery_point }
+    };
+    log.permit(reason, end.max(log.log_start_offset().get())..UNKNOWN_END)
+}
+
 /// Removes segments before the start offset, and lists the others. Such files stay if their deletion fails, and a gap after them is not the
 /// end of the log.
-fn remove_deleted_segments<'b>(
-    log: &Log,
-    bases: impl Iterator<Item = &'b i64>,
-) -> Result<Listing, FileError> {
-    for base in bases {
+fn remove_deleted_segments(log: &Log, bases: &[i64], end: i64) -> Result<Listing, FileError> {
+    let permit = log.permit_before_start(end)?;
+    for base in bases.iter().take_while(|base| **base < end) {
         info!(partition = %log.partition(), segment = base, "a segment before the start offset is removed");
-        remove_segment(log, *base)?;
+        remove_segment(log, &permit, *base)?;
     }
     Ok(Listing::read(&log.log_dir().volume, &log.directory())?.ok_or(Unusable::Closed)?)
 }
@@ -361,27 +381,21 @@ fn length_of(size: u64) -> u32 {
 }
 
 /// Renames the files of a segment and schedules their deletion. Skips missing files.
-pub(in crate::log) fn remove_segment(log: &Log, base: i64) -> std::io::Result<()> {
-    remove_files(log, base, &SegmentFile::ALL)
+pub(in crate::log) fn remove_segment(log: &Log, permit: &Permit, base: i64) -> std::io::Result<()> {
+    remove_files(log, permit, base, &SegmentFile::ALL)
 }
 
 /// As [`remove_segment`], for files of these kinds only.
-pub(in crate::log) fn remove_files(log: &Log, base: i64, kinds: &[SegmentFile]) -> std::io::Result<()> {
+pub(in crate::log) fn remove_files(
+    log: &Log,
+    permit: &Permit,
+    base: i64,
+    kinds: &[SegmentFile],
+) -> std::io::Result<()> {
     let directory = log.directory();
-    let mut files = Vec::new();
-    for kind in kinds {
-        let path = kind.path(&directory, base);
-        let deleted = format!("{path}{DELETED_SUFFIX}");
-        match log.log_dir().volume.rename(&path, &deleted) {
-            Ok(()) => files.push(deleted),
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-            // The directory needs a block for the longer name, and only the deletion can free one.
-            Err(error) if is_full(&error) => log.log_dir().volume.remove_file(&path)?,
-            Err(error) => return Err(error),
-        }
-    }
+    let paths = kinds.iter().map(|kind| kind.path(&directory, base));
+    log.log_dir().delete_files(permit, paths, log.config_ref().file_delete_delay_ms)?;
     log.note_names_changed();
-    log.log_dir().schedule_delete(files, log.config_ref().file_delete_delay_ms);
     Ok(())
 }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use super::damage::{empty_batch, good_batch, next_good_batch};
 use crate::log::format::file_names::SegmentFile;
 use crate::log::format::offset;
+use crate::log::log_dir::gate;
 use crate::log::segment::listing::Listing;
 use crate::log::segment::scan::map_segment;
 use crate::protocol::records::batch::BATCH_HEADER_BYTES;
@@ -96,7 +97,7 @@ pub fn repair_holes(volume: &Arc<Volume>, partition: &str, holes: &[Hole]) -> io
         let base = first.segment.get();
         let path = SegmentFile::Log.path(partition, base);
         let repaired = format!("{path}{REPAIRED_SUFFIX}");
-        volume.remove_file(&repaired)?;
+        gate::remove_other_file(volume, &repaired)?;
         let map = map_segment(volume, partition, base)?;
         // An empty file with the mode of the old one.
         volume.copy_start(&volume.root().join(&path), &repaired, 0)?;
@@ -115,7 +116,7 @@ pub fn repair_holes(volume: &Arc<Volume>, partition: &str, holes: &[Hole]) -> io
         copy(&map, from..map.len(), &output, &mut end)?;
         output.sync()?;
         for kind in [SegmentFile::Index, SegmentFile::TimeIndex] {
-            volume.remove_file(&kind.path(partition, base))?;
+            gate::remove_other_file(volume, &kind.path(partition, base))?;
         }
         let damaged = free_name(volume, format!("{path}{DAMAGED_SUFFIX}"))?;
         volume.link_or_copy(&volume.root().join(&path), &damaged)?;
@@ -140,7 +141,13 @@ fn free_name(volume: &Volume, path: String) -> io::Result<String> {
     Ok(free)
 }
 
-fn copy(map: &Map, range: std::ops::Range<usize>, output: &DataFile, end: &mut u64) -> io::Result<()> {
+/// Appends a part of a segment to `output`, which ends at `end`.
+pub(in crate::log) fn copy(
+    map: &Map,
+    range: std::ops::Range<usize>,
+    output: &DataFile,
+    end: &mut u64,
+) -> io::Result<()> {
     for from in range.clone().step_by(COPY_BYTES) {
         let piece = from..(from + COPY_BYTES).min(range.end);
         map.populate(piece.clone())?;

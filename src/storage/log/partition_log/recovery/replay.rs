@@ -10,6 +10,7 @@ use std::sync::Arc;
 use ketcd_base::warn;
 
 use crate::log::format::file_names::SegmentFile;
+use crate::log::log_dir::gate;
 use crate::log::partition_log::Log;
 use crate::log::partition_log::writer::{Writer, write_aborted};
 use crate::log::producers::transactions::{self, AbortedTransaction, OngoingTransactions};
@@ -31,7 +32,7 @@ struct Replay {
 impl Replay {
     fn new(log: &Log, producers: Producers) -> Self {
         let open = producers.iter().filter_map(|(_, state)| state.transaction_start);
-        Self { undecided: OngoingTransactions::new(open), producers, now: log.log_dir().clock.now_ms() }
+        Self { undecided: OngoingTransactions::new(open), producers, now: log.log_dir().clock.latest_ms() }
     }
 
     /// The aborted transactions of `segment`: before the snapshot at `from` those in the index file, after it those in the batches. The
@@ -107,10 +108,10 @@ fn load(log: &Log, listing: &Listing, segments: &[Arc<Segment>], writer: &Writer
     let active = &writer.segment;
     let has_index = listing.aborted.contains(&active.base_offset());
     active.set_aborted(Some(replay.continue_index(log, active, has_index, from)?));
-    let Replay { mut producers, undecided, now } = replay;
+    let Replay { mut producers, undecided, .. } = replay;
     log.set_undecided(undecided);
     if from < writer.end.offset {
-        producers.expire(log.producers_expire_before(now));
+        producers.expire(log.producers_expire_before(log.log_dir().clock.earliest_ms()));
     }
     Ok(producers)
 }
@@ -128,7 +129,7 @@ fn load_snapshot(log: &Log, listing: &Listing, end: i64) -> io::Result<(i64, Pro
             }
         }
         if at > end || loaded.is_none() || listing.bases.binary_search(&at).is_err() {
-            volume.remove_file(&path)?;
+            gate::remove_other_file(volume, &path)?;
         }
     }
     Ok(loaded.unwrap_or((0, Producers::default())))
@@ -161,7 +162,7 @@ fn read_aborted(log: &Log, segment: &Segment) -> io::Result<Vec<AbortedTransacti
 /// Removes all producer snapshots, when a log restarts empty.
 pub(in crate::log) fn remove_snapshots(log: &Log) -> io::Result<()> {
     for at in Listing::read(&log.log_dir().volume, &log.directory())?.unwrap_or_default().snapshots {
-        log.log_dir().volume.remove_file(&SegmentFile::Snapshot.path(&log.directory(), at))?;
+        gate::remove_other_file(&log.log_dir().volume, &SegmentFile::Snapshot.path(&log.directory(), at))?;
     }
     Ok(())
 }

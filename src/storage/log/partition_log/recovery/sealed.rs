@@ -7,6 +7,7 @@ use ketcd_base::warn;
 
 use crate::log::format::file_names::SegmentFile;
 use crate::log::format::index;
+use crate::log::log_dir::gate::{self, Permit};
 use crate::log::partition_log::Log;
 use crate::log::segment::Segment;
 use crate::log::segment::scan::{map_segment, next_position};
@@ -41,7 +42,7 @@ pub(super) fn remove_foreign_batches(log: &Log, base: i64, end: i64) -> io::Resu
     if let Some(position) = start_of_foreign(volume, &directory, base, end)? {
         warn!(partition = %log.partition(), segment = base, end, "another broker appended to this segment after the log was adopted: its records are removed here");
         // Without the old directory, the file would not be recognized as a hard link.
-        volume.keep_start(&path, u64::from(position))?;
+        gate::cut_copy(&Permit::UNUSED, volume, &path, position)?;
         log.note_names_changed();
     }
     Ok(())

@@ -21,13 +21,16 @@ use ketcd_base::{debug, info};
 use super::open::remove_files;
 use crate::log::error::Unusable;
 use crate::log::format::file_names::{CLEANED_SUFFIX, DELETED_SUFFIX, SWAP_SUFFIX, SegmentFile};
+use crate::log::log_dir::gate::{self, Permit};
 use crate::log::partition_log::Log;
 use crate::log::partition_log::writer_queue::WriterState;
 use crate::log::producers::transactions::decode_index;
+use crate::log::removal_reason::RemovalReason;
 use crate::log::segment::Segment;
 use crate::log::segment::scan::{ScanOptions, scan};
 use crate::protocol::records::batch::BatchHeader;
 use crate::sys::files::small_file::if_present;
+use crate::types::Offset;
 
 /// The files of a cleaned segment. The rename of the last one commits the swap.
 const FILES: [SegmentFile; 3] = [SegmentFile::Index, SegmentFile::TimeIndex, SegmentFile::Log];
@@ -54,17 +57,21 @@ pub fn swap(
     state: &mut WriterState,
     sources: &[Arc<Segment>],
     cleaned: &CleanedSegment,
+    keys_end: Offset,
 ) -> Result<Arc<Segment>, Unusable> {
     log.writer(state)?;
     let Some((before, after)) = surroundings(log, sources) else {
         discard(log, cleaned.base_offset);
         return Err(Unusable::Closed);
     };
+
+    let end = sources.last().map_or(cleaned.base_offset, |last| last.end_offset()).min(keys_end.get());
+    let permit = log.permit(RemovalReason::Compaction { keys_end }, cleaned.base_offset..end)?;
     if let Err(error) = prepare(log, cleaned) {
         discard(log, cleaned.base_offset);
         return Err(log.log_dir().write_error("cleaning", error));
     }
-    commit(log, sources, cleaned, before, after).map_err(|error| {
+    commit(log, &permit, sources, cleaned, before, after).map_err(|error| {
         // The swap is committed but incomplete: opening the log completes it.
         log.reopen_unfinished(state);
         log.log_dir().write_error("swap of a cleaned segment", error)
@@ -103,6 +110,7 @@ fn prepare(log: &Log, cleaned: &CleanedSegment) -> std::io::Result<()> {
 /// Steps 3 and 4. After an error, the next opening of the log completes them.
 fn commit(
     log: &Arc<Log>,
+    permit: &Permit,
     sources: &[Arc<Segment>],
     cleaned: &CleanedSegment,
     before: Segments,
@@ -131,7 +139,7 @@ fn commit(
             } else {
                 &[SegmentFile::TxnIndex, SegmentFile::Index, SegmentFile::TimeIndex, SegmentFile::Log][..]
             };
-            remove_files(log, source.base_offset(), kinds)?;
+            remove_files(log, permit, source.base_offset(), kinds)?;
         }
         for kind in FILES {
             let path = kind.path(&directory, cleaned.base_offset);
@@ -152,7 +160,8 @@ fn commit(
 pub fn remove_replaced(log: &Log, sources: &[Arc<Segment>]) {
     for source in sources {
         let path = SegmentFile::Log.path(&log.directory(), source.base_offset());
-        if let Err(error) = log.log_dir().volume.remove_file(&format!("{path}{DELETED_SUFFIX}")) {
+        if let Err(error) = gate::remove_other_file(&log.log_dir().volume, &format!("{path}{DELETED_SUFFIX}"))
+        {
             debug!(partition = %log.partition(), %error, "cannot remove a replaced segment before its delay ends");
         }
     }
@@ -167,7 +176,7 @@ pub fn discard(log: &Log, base_offset: i64) {
     for kind in FILES {
         let path = kind.path(&log.directory(), base_offset);
         for suffix in [CLEANED_SUFFIX, SWAP_SUFFIX] {
-            if let Err(error) = log.log_dir().volume.remove_file(&format!("{path}{suffix}")) {
+            if let Err(error) = gate::remove_other_file(&log.log_dir().volume, &format!("{path}{suffix}")) {
                 debug!(partition = %log.partition(), %error, "cannot remove a cleaned file; the next opening of the log removes it");
             }
         }
@@ -196,7 +205,7 @@ pub fn settle(log: &Log) -> std::io::Result<()> {
         })
     };
     for name in names.iter().filter(unsettled).filter(|name| !is_swapped(name)) {
-        volume.remove_file(&format!("{directory}/{name}"))?;
+        gate::remove_other_file(volume, &format!("{directory}/{name}"))?;
     }
     info!(partition = %log.partition(), swapped = bases.len(), "recovered from an interrupted cleaning");
     volume.sync_directory(&directory)
@@ -223,7 +232,7 @@ fn finish_swap(log: &Log, base: i64, names: &[String]) -> std::io::Result<()> {
         let within = SegmentFile::ALL.iter().find_map(|kind| kind.base_offset(name));
         let is_stale_index = !keeps_txn_index && SegmentFile::TxnIndex.base_offset(name) == Some(base);
         if is_stale_index || within.is_some_and(|at| at > base && at < end) {
-            volume.remove_file(&format!("{directory}/{name}"))?;
+            log.log_dir().delete_file_now(&Permit::UNUSED, &format!("{directory}/{name}"))?;
         }
     }
     for kind in FILES {

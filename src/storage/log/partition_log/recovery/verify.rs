@@ -15,6 +15,7 @@ use crate::log::format::index::OffsetIndex;
 use crate::log::format::offset;
 use crate::log::partition_log::Log;
 use crate::log::partition_log::writer_queue::WriterState;
+use crate::log::removal_reason::RemovalReason;
 use crate::log::segment::Segment;
 use crate::log::segment::scan::{ScanOptions, SegmentEnd, continues, scan, scan_from};
 use crate::log::segment::verified_ranges::Damage;
@@ -71,9 +72,9 @@ impl Log {
         let first = self.segments().and_then(|all| all.first().map(|first| first.base_offset()));
         if first.is_none_or(|first| first >= base.get()) {
             // Nothing is left.
-            self.restart_now(state, self.log_start_offset())?;
+            self.restart_now(state, self.log_start_offset(), RemovalReason::Damage)?;
         } else {
-            self.truncate(state, base)?;
+            self.truncate(state, base, RemovalReason::Damage)?;
         }
         Ok(self.log_end_offset())
     }

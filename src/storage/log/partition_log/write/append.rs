@@ -69,7 +69,7 @@ impl Log {
         };
         let records = batch.bytes;
         let config = self.config_ref();
-        let now = log_dir.clock.now_ms();
+        let now = log_dir.clock.latest_ms();
         let origin = options.origin;
         let quick = if validate::is_heavy(&header, &config) {
             None

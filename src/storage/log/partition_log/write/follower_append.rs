@@ -12,6 +12,7 @@ use crate::log::log_dir::offset_checkpoints::Checkpoint;
 use crate::log::partition_log::Log;
 use crate::log::partition_log::writer::Writer;
 use crate::log::partition_log::writer_queue::WriterState;
+use crate::log::removal_reason::RemovalReason;
 use crate::protocol::records::batch::{self, BATCH_HEADER_BYTES, BatchHeader};
 use crate::types::mutation::{Mutation, mutated};
 use crate::types::{LeaderEpoch, MaybeFuture, Millis, Offset};
@@ -44,7 +45,7 @@ impl Log {
         lock: impl Sized,
     ) -> MaybeFuture<Result<(), AppendError>> {
         let now = match self.dir_for_append() {
-            Ok(log_dir) => log_dir.clock.now_ms(),
+            Ok(log_dir) => log_dir.clock.latest_ms(),
             Err(error) => return MaybeFuture::Ready(Err(error.into())),
         };
         let mut incoming = Incoming::of(&records, current_epoch);
@@ -73,19 +74,19 @@ impl Log {
         records: Bytes,
         epoch: LeaderEpoch,
     ) -> Result<(), AppendError> {
-        Incoming::of(&records, epoch).write_all(self, state, self.log_dir().clock.now_ms())
+        Incoming::of(&records, epoch).write_all(self, state, self.log_dir().clock.latest_ms())
     }
 
-    /// Raises the log start offset to `to`, at most to the high watermark, because the leader's log begins there (F8). Whole segments are
+    /// Raises the log start offset to `to`, at most to the high watermark, for a follower (rule F8) or an eviction. Whole segments are
     /// deleted soon after. Runs on the log's queue, also if the result is dropped; after a failure, the next response of the leader repeats
     /// it.
-    pub fn raise_log_start(self: &Arc<Self>, to: Offset) -> MaybeFuture<()> {
+    pub fn raise_log_start(self: &Arc<Self>, to: Offset, reason: RemovalReason) -> MaybeFuture<()> {
         let to = to.min(self.high_watermark());
         if to <= self.log_start_offset() {
             return MaybeFuture::Ready(());
         }
         // Many logs may get here concurrently, and each write of the offsets would take two syncs.
-        self.submit(move |log, state| log.begin_later(state, to)).map(drop)
+        self.submit(move |log, state| log.begin_later(state, to, reason)).map(drop)
     }
 
     /// The end offset that counts for the high watermark: the log end, or with `ketcd.flush=ack` the end of the synced records.

@@ -3,7 +3,7 @@
 pub(in crate::log) mod append;
 mod follower_append;
 mod retention;
-mod set_aside;
+pub(in crate::log) mod set_aside;
 pub(super) mod sync;
 mod truncate;
 pub(super) mod validate;

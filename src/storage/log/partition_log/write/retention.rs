@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use ketcd_base::{info, warn};
+use ketcd_base::warn;
 
 use crate::config::TopicConfig;
 use crate::log::error::{ReadError, Unusable};
@@ -13,8 +13,9 @@ use crate::log::format::file_names::SegmentFile;
 use crate::log::format::index::TimeEntry;
 use crate::log::log_dir::offset_checkpoints::Checkpoint;
 use crate::log::partition_log::Log;
-use crate::log::partition_log::recovery::open::{first_offset, remove_segment};
+use crate::log::partition_log::recovery::open::{first_offset, remove_files};
 use crate::log::partition_log::writer_queue::WriterState;
+use crate::log::removal_reason::RemovalReason;
 use crate::log::segment::Segment;
 use crate::log::segment::scan::{index_of, map_segment};
 use crate::types::{MaybeFuture, Millis, Offset};
@@ -29,10 +30,16 @@ impl Log {
     /// Returns the new log start offset once it is on the disk. On a full disk it is stored later, as with Kafka.
     ///
     /// Errors: [`ReadError::OffsetOutOfRange`] if `before` is above the high watermark.
-    pub fn delete_records_before(self: &Arc<Self>, before: Offset) -> MaybeFuture<Result<Offset, ReadError>> {
+    pub fn delete_records_before(
+        self: &Arc<Self>,
+        before: Offset,
+        who: &str,
+    ) -> MaybeFuture<Result<Offset, ReadError>> {
         if let Err(hangs) = self.check_responsive() {
             return MaybeFuture::Ready(Err(hangs.into()));
         }
+
+        let reason = RemovalReason::DeleteRecords { who: who.to_owned() };
         self.submit(move |log, state| {
             log.writer(state)?;
             if before > log.high_watermark() {
@@ -44,7 +51,7 @@ impl Log {
                     Ok(()) | Err(Unusable::DiskFull { .. }) => {}
                     Err(error) => return Err(error.into()),
                 }
-                log.begin_later(state, before)?;
+                log.begin_later(state, before, reason)?;
             }
             Ok(log.log_start_offset())
         })
@@ -55,13 +62,15 @@ impl Log {
         self: &Arc<Self>,
         state: &mut WriterState,
         start: Offset,
+        reason: RemovalReason,
     ) -> Result<(), Unusable> {
         self.writer(state)?;
-        self.set_log_start(start.get());
+        let permit = self.permit(reason, self.log_start_offset().get()..start.get())?;
+        self.set_log_start(&permit, start.get());
         self.change_epochs(|epochs| epochs.truncate_from_start(start.get()));
         if self.config_ref().remote_storage_enable {
             // The disk may be small. After a failure, the next retention check tries again.
-            let _ = self.retain(state, self.log_dir().clock.now_ms());
+            let _ = self.retain(state, self.log_dir().clock.earliest_ms());
         }
         Ok(())
     }
@@ -98,7 +107,7 @@ impl Log {
     }
 
     fn retain(self: &Arc<Self>, state: &mut WriterState, now: Millis) -> Result<usize, Unusable> {
-        let deleted = self.delete_segments(state, now);
+        let deleted = self.delete_segments(state, &self.config(), now);
         if let Err(error) = &deleted {
             warn!(partition = %self.partition(), %error, "old segments cannot be deleted");
         }
@@ -106,41 +115,70 @@ impl Log {
         deleted
     }
 
-    pub(in crate::log) fn delete_segments(
+    /// Deletes only the segments before the log start offset, which needs no confirmed settings (rule S16).
+    pub(in crate::log) fn delete_segments_before_start(
         self: &Arc<Self>,
         state: &mut WriterState,
+    ) -> Result<usize, Unusable> {
+        let unlimited =
+            TopicConfig { retention_ms: None, retention_bytes: None, ..TopicConfig::clone(&self.config()) };
+        self.delete_segments(state, &unlimited, Millis::MIN)
+    }
+
+    fn delete_segments(
+        self: &Arc<Self>,
+        state: &mut WriterState,
+        config: &TopicConfig,
         now: Millis,
     ) -> Result<usize, Unusable> {
-        let config = self.config();
         let writer = self.writer(state)?;
         let Some(segments) = self.segments() else { return Ok(0) };
-        let count = self.deletable(&segments, &config, now);
+        let count = self.deletable(&segments, config, now);
         if count == 0 {
             return Ok(0);
         }
         // If the active segment is deleted too, the log needs a new one first (`UnifiedLog.deleteSegments`). Without it the others are still
         // deleted: that may free the space or the inode that it needs.
-        let rolled = if count == segments.len() { writer.roll(self, &config) } else { Ok(()) };
+        let rolled = if count == segments.len() { writer.roll(self, config) } else { Ok(()) };
         if rolled.is_err() && (count == 1 || self.log_dir().check().is_err()) {
             return rolled.map(|()| 0);
         }
         let Some(segments) = self.segments() else { return Ok(0) };
         let (deleted, kept) = segments.split_at(count.min(segments.len().saturating_sub(1)));
         let start = first_offset(kept).get();
+        debug_assert!(start <= self.high_watermark().get(), "retention removes uncommitted records");
+        let permit =
+            self.permit(self.reason_to_delete(deleted, config, now), self.log_start_offset().get()..start)?;
+
         // ORDER: readers stop finding the segments before their files are removed.
-        self.set_log_start(start);
+        self.set_log_start(&permit, start);
         self.set_segments(Some(kept.to_vec()));
         self.change_epochs(|epochs| epochs.truncate_from_start(self.log_start_offset().get()));
+        let [records, indexes @ ..] = SegmentFile::ALL;
         for (at, segment) in deleted.iter().enumerate() {
-            if let Err(error) = remove_segment(self, segment.base_offset()) {
+            if let Err(error) = remove_files(self, &permit, segment.base_offset(), &[records]) {
                 // The next check begins with this segment. A file left before a gap would look like the end of the log after a crash.
                 self.set_segments(Some(segments.iter().skip(at).cloned().collect()));
                 return Err(self.log_dir().write_error("deletion of a segment", error));
             }
             self.size_bytes.fetch_sub(u64::from(segment.size_bytes()), Ordering::Relaxed);
+            if let Err(error) = remove_files(self, &permit, segment.base_offset(), &indexes) {
+                warn!(partition = %self.partition(), %error, "an index of a deleted segment cannot be removed");
+            }
         }
-        info!(partition = %self.partition(), segments = deleted.len(), start, "segments deleted");
         rolled.map(|()| deleted.len())
+    }
+
+    fn reason_to_delete(&self, deleted: &[Arc<Segment>], config: &TopicConfig, now: Millis) -> RemovalReason {
+        let start = self.log_start_offset().get();
+        let with_records =
+            deleted.iter().filter(|segment| segment.size_bytes() > 0 && segment.end_offset() > start);
+        match with_records.map(|segment| self.last_written_of(segment)).max() {
+            Some(newest) => {
+                RemovalReason::of_retention(config, now.saturating_sub(newest), self.size_bytes())
+            }
+            None => RemovalReason::Unused,
+        }
     }
 
     /// How many of the first segments may be deleted (`UnifiedLog.deleteOldSegments`).

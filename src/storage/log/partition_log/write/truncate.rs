@@ -10,6 +10,7 @@ use crate::log::error::{FileError, Unusable};
 use crate::log::format::file_names::SegmentFile;
 use crate::log::format::leader_epochs::Epochs;
 use crate::log::format::offset;
+use crate::log::log_dir::gate::{self, Permit};
 use crate::log::log_dir::offset_checkpoints::Checkpoint;
 use crate::log::partition_log::Log;
 use crate::log::partition_log::recovery::open::{
@@ -19,6 +20,7 @@ use crate::log::partition_log::recovery::replay::{load_producers, remove_snapsho
 use crate::log::partition_log::writer::Writer;
 use crate::log::partition_log::writer_queue::WriterState;
 use crate::log::producers::transactions::OngoingTransactions;
+use crate::log::removal_reason::RemovalReason;
 use crate::log::segment::Segment;
 use crate::log::segment::listing::Listing;
 use crate::log::segment::scan::{ScanOptions, scan};
@@ -36,10 +38,13 @@ impl Log {
         self: &Arc<Self>,
         state: &mut WriterState,
         end: Offset,
+        reason: RemovalReason,
     ) -> Result<(), Unusable> {
         self.rewrite(state, "truncation", |writer| {
             if end.get() < writer.end.offset {
-                return self.truncate_files(writer, end);
+                let permit =
+                    self.permit(reason, end.max(self.log_start_offset()).get()..writer.end.offset)?;
+                return self.truncate_files(writer, &permit, end);
             }
             // An epoch that began there without a record is not in the leader's log either.
             let log_end = writer.end.offset;
@@ -48,13 +53,18 @@ impl Log {
         })
     }
 
-    fn truncate_files(self: &Arc<Self>, writer: &mut Writer, end: Offset) -> Result<(), FileError> {
+    fn truncate_files(
+        self: &Arc<Self>,
+        writer: &mut Writer,
+        permit: &Permit,
+        end: Offset,
+    ) -> Result<(), FileError> {
         let _no_sync = self.syncs.running.lock();
         let start = self.log_start_offset();
         let cut = if end < start { None } else { self.find_cut(end.get())? };
         // If the cut is inside a batch that DeleteRecords deleted in part, nothing remains.
         let Some(cut) = cut.filter(|cut| cut.end_offset >= start.get()) else {
-            return self.restart(writer, end.min(start));
+            return self.restart(writer, permit, end.min(start));
         };
         let new_end = cut.end_offset;
         let is_committed = new_end < self.high_watermark().get();
@@ -67,7 +77,7 @@ impl Log {
         self.store_offset(Checkpoint::RecoveryPoint, offset(certain))?;
         // New records after the cut are neither cleaned nor committed: after a crash the checkpoints must not cover them.
         self.limit_checkpoints(new_end)?;
-        let last = self.cut(writer, &cut, is_committed)?;
+        let last = self.cut(writer, permit, &cut, is_committed)?;
         let sync =
             |writer: &Writer| writer.file.sync().map_err(|error| self.log_dir().fail("truncation", &error));
         sync(writer)?;
@@ -87,22 +97,28 @@ impl Log {
     /// Removes all records and restarts the log, empty, at `at`.
     ///
     /// After a crash the disk has the old log, a part of it, or the new one.
-    pub fn restart_at(self: &Arc<Self>, at: Offset) -> MaybeFuture<Result<(), Unusable>> {
-        self.submit(move |log, state| log.restart_now(state, at))
+    pub fn restart_at(
+        self: &Arc<Self>,
+        at: Offset,
+        reason: RemovalReason,
+    ) -> MaybeFuture<Result<(), Unusable>> {
+        self.submit(move |log, state| log.restart_now(state, at, reason))
     }
 
     pub(in crate::log) fn restart_now(
         self: &Arc<Self>,
         state: &mut WriterState,
         at: Offset,
+        reason: RemovalReason,
     ) -> Result<(), Unusable> {
         self.rewrite(state, "truncation", |writer| {
+            let permit = self.permit(reason, self.log_start_offset().get()..writer.end.offset)?;
             let _no_sync = self.syncs.running.lock();
-            self.restart(writer, at)
+            self.restart(writer, &permit, at)
         })
     }
 
-    fn restart(self: &Arc<Self>, writer: &mut Writer, at: Offset) -> Result<(), FileError> {
+    fn restart(self: &Arc<Self>, writer: &mut Writer, permit: &Permit, at: Offset) -> Result<(), FileError> {
         // ORDER: first the recovery point, so that segments left by a crash do not count as damaged and their epochs are restored from
         // their batches. Then the log start offset: recovery restarts the log there if no remaining segment reaches it.
         let first = self.segments().map_or(Offset::ZERO, |all| first_offset(&all));
@@ -112,8 +128,8 @@ impl Log {
         self.limit_checkpoints(at.get())?;
         forget_epochs(self)?;
         self.store_offset(Checkpoint::LogStart, at)?;
-        self.set_log_start(at.get());
-        self.replace_segments(writer, at.get())?;
+        self.set_log_start(permit, at.get());
+        self.replace_segments(writer, permit, at.get())?;
         self.change_epochs(Epochs::clear);
         self.set_offsets(at.get(), at.get(), at.get());
         self.recount();
@@ -141,7 +157,8 @@ impl Log {
             // ORDER: first the recovery point: the new segment ends before the old one.
             self.store_offset(Checkpoint::RecoveryPoint, offset(base))?;
             self.recovery_point.fetch_min(base, Ordering::AcqRel);
-            self.replace_segments(writer, base)
+            let permit = self.permit_before_start(writer.end.offset)?;
+            self.replace_segments(writer, &permit, base)
         })
     }
 
@@ -160,13 +177,18 @@ impl Log {
     }
 
     /// Removes all segments and creates an empty one at `at`.
-    fn replace_segments(self: &Arc<Self>, writer: &mut Writer, at: i64) -> Result<(), FileError> {
+    fn replace_segments(
+        self: &Arc<Self>,
+        writer: &mut Writer,
+        permit: &Permit,
+        at: i64,
+    ) -> Result<(), FileError> {
         let old = self.segments();
         // ORDER: readers must not take removed files for damage.
         self.set_segments(Some(Vec::new()));
         // ORDER: the last one first. After an error or a crash, a log without its first segments would look like one after retention.
         for segment in old.iter().flat_map(|all| all.iter().rev()) {
-            remove_segment(self, segment.base_offset())?;
+            remove_segment(self, permit, segment.base_offset())?;
         }
         remove_snapshots(self)?;
         *writer = create_segment(self, at)?;
@@ -197,6 +219,7 @@ impl Log {
     fn cut(
         self: &Arc<Self>,
         writer: &mut Writer,
+        permit: &Permit,
         cut: &TruncationPoint,
         is_committed: bool,
     ) -> io::Result<i64> {
@@ -209,14 +232,14 @@ impl Log {
         target.publish(cut.end_offset, position);
         self.set_segments(Some(segments.iter().take(at + 1).cloned().collect()));
         for later in segments.iter().skip(at + 1).rev() {
-            remove_segment(self, later.base_offset())?;
+            remove_segment(self, permit, later.base_offset())?;
         }
         // Readers of committed records are not counted: only an unclean election or a restore removes those. If the copy fails, as on a
         // full disk, the high watermark is lowered already, and the next attempt needs no space.
         let file = if position < old_end && (is_committed || self.has_uncommitted_reads()) {
-            self.cut_copy(target, position)?
+            self.cut_copy(permit, target, position)?
         } else {
-            self.cut_in_place(target, position, old_end)?
+            self.cut_in_place(permit, target, position, old_end)?
         };
         let map = file.map(position as usize)?;
         let interval_bytes = self.config_ref().index_interval_bytes;
@@ -235,17 +258,23 @@ impl Log {
     }
 
     /// Replaces the file of a segment by a copy that ends at `position`. Readers keep the old file.
-    fn cut_copy(&self, segment: &Segment, position: u32) -> io::Result<Arc<DataFile>> {
+    fn cut_copy(&self, permit: &Permit, segment: &Segment, position: u32) -> io::Result<Arc<DataFile>> {
         let (directory, volume) = (self.directory(), &self.log_dir().volume);
         let path = SegmentFile::Log.path(&directory, segment.base_offset());
-        volume.keep_start(&path, u64::from(position))?;
+        gate::cut_copy(permit, volume, &path, position)?;
         // ORDER: the name is synced before the epochs are cut, and before the copy gets records.
         volume.sync_directory(&directory)?;
         volume.open_to_change(&path).map(Arc::new)
     }
 
     /// Overwrites the records of a segment from `position` to `end` with zeros. This costs nothing for the records before them.
-    fn cut_in_place(&self, segment: &Segment, position: u32, end: u32) -> io::Result<Arc<DataFile>> {
+    fn cut_in_place(
+        &self,
+        permit: &Permit,
+        segment: &Segment,
+        position: u32,
+        end: u32,
+    ) -> io::Result<Arc<DataFile>> {
         let (file, end) = match segment.file() {
             Some(file) => (file, u64::from(end)),
             None => {
@@ -256,12 +285,12 @@ impl Log {
                 (file, end)
             }
         };
-        file.write_zeros(u64::from(position), end - u64::from(position))?;
+        gate::overwrite(permit, &file, u64::from(position)..end)?;
         Ok(file)
     }
 
     /// Finds where the batch with offset `end` begins; `None` if the log has no segments.
-    fn find_cut(&self, end: i64) -> io::Result<Option<TruncationPoint>> {
+    pub(super) fn find_cut(&self, end: i64) -> io::Result<Option<TruncationPoint>> {
         let Some(segments) = self.segments() else { return Ok(None) };
         // The future active segment: the last one that begins before the cut, or the first.
         let at = segments.partition_point(|segment| segment.base_offset() < end).saturating_sub(1);
@@ -287,12 +316,12 @@ impl Log {
 }
 
 /// The position of a truncation.
-struct TruncationPoint {
+pub(super) struct TruncationPoint {
     /// Index of the segment that will be the last.
-    at: usize,
-    target: Arc<Segment>,
+    pub at: usize,
+    pub target: Arc<Segment>,
     /// Where it will end.
-    position: u32,
+    pub position: u32,
     /// The log's new end.
-    end_offset: i64,
+    pub end_offset: i64,
 }

@@ -116,7 +116,7 @@ fn new_topic_of_same_name_has_no_cleaner_checkpoint() {
     let log = fixture.log(compacted());
     fill(&log);
     clean(&fixture);
-    fixture.dirs().delete_log(&log).wait_blocking().unwrap();
+    fixture.dirs().delete_log(&log, ANY_REASON, None).wait_blocking().unwrap();
     assert_eq!(checkpoint(&fixture), "0\n0\n");
 }
 

@@ -102,7 +102,7 @@ fn cleaning_stops_if_log_is_deleted_or_truncated() {
         eventually_blocking("the cleaning has begun", || created() || cleaning.is_finished());
         // The change is in the log's queue before the cleaning continues.
         if deletes {
-            let deleted = fixture.dirs().delete_log(&log);
+            let deleted = fixture.dirs().delete_log(&log, ANY_REASON, None);
             faults.set_hold_writes(false);
             deleted.wait_blocking().unwrap();
         } else {
@@ -116,7 +116,7 @@ fn cleaning_stops_if_log_is_deleted_or_truncated() {
             assert!(!created());
             put(&log, &[("k", Some("new"))]);
             assert_eq!(texts(&log), ["0 k=new"]);
-            fixture.dirs().delete_log(&log).wait_blocking().unwrap();
+            fixture.dirs().delete_log(&log, ANY_REASON, None).wait_blocking().unwrap();
         }
     }
 }

@@ -81,7 +81,7 @@ fn any_file_except_segments_can_be_damaged_or_missing_without_loss() {
                 let other = fixture.log_of("other", 0, config());
                 append_ok(&other, batch(NOW, &[b"deleted"]));
                 other.update_high_watermark(at(1));
-                other.delete_records_before(at(1)).wait_blocking().unwrap();
+                other.delete_records_before(at(1), "a test").wait_blocking().unwrap();
                 drop(other);
                 fixture.dirs().registered().unwrap();
                 log.flush().wait_blocking().unwrap();

@@ -23,11 +23,11 @@ fn new_topic_does_not_get_the_offsets_of_a_log_whose_deletion_was_killed() {
     for steps in 0.. {
         let mut fixture = Fixture::in_memory();
         let log = three_segments(&fixture);
-        log.delete_records_before(at(2)).wait_blocking().unwrap();
+        log.delete_records_before(at(2), "a test").wait_blocking().unwrap();
         fixture.dirs().housekeep();
         let faults = fixture.faults(0);
         faults.set_steps_left(Some(steps));
-        let deleted = fixture.dirs().delete_log(&log).wait_blocking();
+        let deleted = fixture.dirs().delete_log(&log, ANY_REASON, None).wait_blocking();
         drop(log);
         fixture.crash();
         fixture.open();
@@ -49,7 +49,7 @@ fn acknowledged_offsets_survive_a_kill_at_any_step_of_rolling_and_housekeeping()
         let faults = fixture.faults(0);
         faults.set_steps_left(Some(steps));
         let appended = (0..3).take_while(|_| append(&log, batch(NOW, &[&[0; 400]])).is_ok()).count();
-        let start = log.delete_records_before(at(3)).wait_blocking().map_or(at(0), |start| start);
+        let start = log.delete_records_before(at(3), "a test").wait_blocking().map_or(at(0), |start| start);
         fixture.dirs().housekeep();
         let is_over = faults.steps_left() > 0;
         drop(log);
@@ -110,10 +110,10 @@ fn stray_is_taken_back_after_a_full_disk_at_any_step() {
     for steps in 0.. {
         let fixture = Fixture::in_memory();
         let log = three_segments(&fixture);
-        log.delete_records_before(at(2)).wait_blocking().unwrap();
+        log.delete_records_before(at(2), "a test").wait_blocking().unwrap();
         let other = fixture.dirs().open_log(&partition_of("t", 0), topic_id(2), Arc::new(config())).unwrap();
         other.ready().wait_blocking().unwrap();
-        fixture.dirs().delete_log(&other).wait_blocking().unwrap();
+        fixture.dirs().delete_log(&other, ANY_REASON, None).wait_blocking().unwrap();
         let faults = fixture.faults(0);
         faults.set_full_after(Some(steps));
         let open = || fixture.dirs().open_log(&partition_of("t", 0), topic_id(1), Arc::new(config()));
@@ -139,7 +139,7 @@ fn deletion_removes_the_directory_of_a_log_whose_creation_failed() {
     append(&log, batch(NOW, &[b"v"])).unwrap_err();
     faults.set_full_after(None);
     assert!(fixture.path().join("t-0").exists());
-    fixture.dirs().delete_log(&log).wait_blocking().unwrap();
+    fixture.dirs().delete_log(&log, ANY_REASON, None).wait_blocking().unwrap();
     assert!(!fixture.path().join("t-0").exists());
 }
 
@@ -147,7 +147,7 @@ fn deletion_removes_the_directory_of_a_log_whose_creation_failed() {
 fn removal_of_a_deleted_log_is_repeated_after_an_error() {
     let fixture = Fixture::new();
     let log = three_segments(&fixture);
-    fixture.dirs().delete_log(&log).wait_blocking().unwrap();
+    fixture.dirs().delete_log(&log, ANY_REASON, None).wait_blocking().unwrap();
     let directories = || {
         let entries = fs::read_dir(fixture.path()).unwrap().map(|entry| entry.unwrap());
         entries.filter(|entry| entry.file_type().unwrap().is_dir()).count()

@@ -18,23 +18,23 @@ fn at_leader(base: i64, epoch: i32, values: &[&[u8]]) -> Bytes {
     build(BatchBuilder::new().base_offset(base).leader_epoch(epoch), NOW, values)
 }
 
-fn follow(log: &Arc<Log>, base: i64, values: &[&[u8]]) {
+pub(super) fn follow(log: &Arc<Log>, base: i64, values: &[&[u8]]) {
     log.append_as_follower(at_leader(base, 0, values), EPOCH).wait_blocking().unwrap();
 }
 
-fn reopened(fixture: &mut Fixture, config: TopicConfig) -> Arc<Log> {
+pub(super) fn reopened(fixture: &mut Fixture, config: TopicConfig) -> Arc<Log> {
     fixture.open();
     let log = fixture.log(config);
     log.ready().wait_blocking().unwrap();
     log
 }
 
-fn offsets(log: &Arc<Log>) -> Vec<i64> {
+pub(super) fn offsets(log: &Arc<Log>) -> Vec<i64> {
     let end = log.log_end_offset().get();
     consume(log, log.log_start_offset().get(), end, 1 << 20).iter().map(|record| record.offset).collect()
 }
 
-fn small() -> TopicConfig {
+pub(super) fn small() -> TopicConfig {
     TopicConfig { segment_bytes: 400, index_interval_bytes: 100, ..config() }
 }
 
@@ -122,7 +122,7 @@ fn empty_log_accepts_batch_that_begins_before_log_start() {
     let log = fixture.log(config());
     follow(&log, 0, &[b"old"]);
     log.flush().wait_blocking().unwrap();
-    log.restart_at(at(12)).wait_blocking().unwrap();
+    log.restart_at(at(12), ANY_REASON).wait_blocking().unwrap();
     let whole = at_leader(10, 0, &[b"a", b"b", b"c", b"d"]);
     log.append_as_follower(whole, EPOCH).wait_blocking().unwrap();
     assert_eq!((log.log_start_offset(), log.log_end_offset()), (at(12), at(14)));
@@ -146,7 +146,7 @@ fn segment_whose_deletion_failed_does_not_end_the_log_after_a_crash() {
         let path = fixture.file("00000000000000000000.log");
         let old_segment = std::fs::read(&path).unwrap();
 
-        log.restart_at(at(12)).wait_blocking().unwrap();
+        log.restart_at(at(12), ANY_REASON).wait_blocking().unwrap();
         std::fs::write(&path, old_segment).unwrap();
         follow(&log, 12, &[b"a", b"b"]);
         if is_synced {
@@ -168,7 +168,7 @@ fn restart_at_another_offset_removes_all_records_and_state() {
             append_ok(&log, idempotent(1, 0, i * 2, 2));
         }
         log.update_high_watermark(at(40));
-        log.restart_at(at(to)).wait_blocking().unwrap();
+        log.restart_at(at(to), ANY_REASON).wait_blocking().unwrap();
         let all = (log.log_start_offset(), log.high_watermark(), log.log_end_offset());
         assert_eq!(all, (at(to), at(to), at(to)));
         assert_eq!((log.latest_epoch(), log.size_bytes()), (None, 0));
@@ -224,7 +224,7 @@ fn crash_while_log_restarts_leaves_old_log_or_part_of_it_or_new_log() {
     for to in [7, 500] {
         for steps in 0.. {
             let (_fixture, log, is_done) =
-                crashed(steps, |log| log.restart_at(at(to)).wait_blocking().is_ok());
+                crashed(steps, |log| log.restart_at(at(to), ANY_REASON).wait_blocking().is_ok());
             is_sound(&log, steps);
             let end = log.log_end_offset();
             assert!(end <= at(20) || end == at(to), "after {steps} steps: {end}");
@@ -234,7 +234,7 @@ fn crash_while_log_restarts_leaves_old_log_or_part_of_it_or_new_log() {
                 break;
             }
             // From any state, the next attempt succeeds.
-            log.restart_at(at(to)).wait_blocking().unwrap();
+            log.restart_at(at(to), ANY_REASON).wait_blocking().unwrap();
             assert_eq!((log.log_start_offset(), log.log_end_offset()), (at(to), at(to)));
         }
     }
@@ -321,9 +321,9 @@ fn log_start_follows_leader_up_to_high_watermark() {
         follow(&log, base, &[b"v"]);
     }
     log.update_high_watermark(at(3));
-    log.raise_log_start(at(5)).wait_blocking();
+    log.raise_log_start(at(5), ANY_REASON).wait_blocking();
     assert_eq!(log.log_start_offset(), at(3));
-    log.raise_log_start(at(1)).wait_blocking();
+    log.raise_log_start(at(1), ANY_REASON).wait_blocking();
     assert_eq!(log.log_start_offset(), at(3));
 }
 
@@ -340,7 +340,7 @@ fn records_above_high_watermark_are_not_deleted() {
     log.update_high_watermark(at(10));
     assert!(log.apply_retention(later).wait_blocking().unwrap() > 0);
     assert!(log.log_start_offset() > at(0) && log.log_start_offset() <= at(10));
-    let refused = log.delete_records_before(at(11)).wait_blocking().unwrap_err();
+    let refused = log.delete_records_before(at(11), "a test").wait_blocking().unwrap_err();
     assert!(matches!(refused, ReadError::OffsetOutOfRange { .. }), "{refused}");
 }
 
@@ -408,7 +408,7 @@ fn truncation_lowers_high_watermark_checkpoint() {
         }
         log.update_high_watermark(at(4));
         fixture.dirs().housekeep();
-        let cut = if begins_anew { log.restart_at(at(2)) } else { log.truncate_to(at(2)) };
+        let cut = if begins_anew { log.restart_at(at(2), ANY_REASON) } else { log.truncate_to(at(2)) };
         cut.wait_blocking().unwrap();
         for base in 2..5 {
             let other = at_leader(base, 1, &[b"w"]);
@@ -460,31 +460,6 @@ fn extension_that_was_queued_before_a_truncation_does_not_change_the_file() {
 }
 
 #[test]
-fn log_that_is_set_aside_is_kept_as_a_stray() {
-    let mut fixture = Fixture::new();
-    let mut log = fixture.log(small());
-    for base in 0..10 {
-        follow(&log, base, &[b"old"]);
-    }
-    log.update_high_watermark(at(10));
-    log.set_aside(at(0)).wait_blocking().unwrap();
-    assert_eq!((log.log_end_offset(), log.high_watermark(), log.latest_epoch()), (at(0), at(0), None));
-    follow(&log, 0, &[b"new"]);
-    for is_restarted in [false, true] {
-        if is_restarted {
-            drop(log);
-            fixture.crash();
-            log = reopened(&mut fixture, small());
-        }
-        assert_eq!(values(&log), [b"new"]);
-        let strays = fixture.dirs().strays(&[partition_of("t", 0)], |_, _| true);
-        assert_eq!(strays.len(), 1);
-        assert_eq!(strays[0].topic_id, Some(topic_id(1).of_strays()));
-        assert_eq!(fixture.dirs().extent(&strays[0]).unwrap().end, at(10));
-    }
-}
-
-#[test]
 fn followers_write_new_log_starts_together() {
     let fixture = Fixture::new();
     let logs: Vec<_> = (0..50).map(|partition| fixture.log_of("t", partition, config())).collect();
@@ -496,7 +471,7 @@ fn followers_write_new_log_starts_together() {
     let faults = fixture.faults(0);
     faults.set_steps_left(Some(10_000));
     for log in &logs {
-        log.raise_log_start(at(1)).wait_blocking();
+        log.raise_log_start(at(1), ANY_REASON).wait_blocking();
         assert_eq!(log.log_start_offset(), at(1));
     }
     assert_eq!(faults.steps_left(), 10_000, "nothing is written yet");

@@ -2,5 +2,6 @@
 
 mod appending;
 mod following;
+mod setting_aside;
 mod transactional_appends;
 mod validating;

@@ -14,8 +14,9 @@ use super::backup::{describe, file_at, read_backup};
 use super::etcd::EtcdArgs;
 use crate::cli::prelude::*;
 use crate::embedded_etcd::{self, EmbeddedEtcd, EmbeddedOptions};
-use crate::metadata::backup::Backup;
+use crate::metadata::backup::{Backup, FILE_NAME};
 use crate::metadata::copy::TargetState;
+use crate::metadata::{MetadataError, has_refused_rollback};
 use crate::sys::Volume;
 use crate::sys::files::read;
 use crate::tier::Store;
@@ -135,16 +136,7 @@ async fn restore_from(source: Option<Source>, args: &RestoreArgs) -> Outcome {
         Ok(present) => present,
         Err(error) if args.yes => return Err(etcd_error(error)),
         Err(error) => {
-            match source {
-                Some(source) => {
-                    message!("It was not compared with the etcd at {}: {error}", args.etcd.endpoints());
-                    source.print_next_step();
-                }
-                None => message!(
-                    "Nothing was written. The metadata under {} cannot be read: {error}",
-                    args.place()
-                ),
-            }
+            print_not_compared(source.as_ref(), args, &error);
             return Ok(());
         }
     };
@@ -156,6 +148,23 @@ async fn restore_from(source: Option<Source>, args: &RestoreArgs) -> Outcome {
     }
     plan.print_next_step(args);
     Ok(())
+}
+
+fn print_not_compared(source: Option<&Source>, args: &RestoreArgs, error: &MetadataError) {
+    match source {
+        Some(source) => {
+            message!("It was not compared with the etcd at {}: {error}", args.etcd.endpoints());
+            source.print_next_step();
+        }
+        None => message!("Nothing was written. The metadata under {} cannot be read: {error}", args.place()),
+    }
+}
+
+/// Sorts backups, the newest last. The copy of a broker that has followed a rollback lacks changes, however high its revision is.
+fn rank(backup: &Backup, path: &Path) -> (u32, bool, i64) {
+    let is_copy = path.ends_with(FILE_NAME);
+    let position = backup.position();
+    (position.generation, is_copy && path.parent().is_some_and(has_refused_rollback), position.revision)
 }
 
 /// The newest one of these backups, and its file.
@@ -176,7 +185,7 @@ fn newest(from: &[PathBuf]) -> Outcome<(Backup, PathBuf)> {
             .at(format!("{} and {}", at.display(), path.display())));
         }
         last_taken_ms = backup.taken_ms.max(last_taken_ms);
-        if newest.as_ref().is_none_or(|(newest, _)| backup.age() > newest.age()) {
+        if newest.as_ref().is_none_or(|(newest, at)| rank(&backup, &path) > rank(newest, at)) {
             newest = Some((backup, path));
         }
     }

@@ -45,7 +45,7 @@ impl Crowd {
     }
 
     fn at(&mut self, ms: i64) -> CoordinatorResult {
-        self.now = Now { wall_ms: ms, elapsed_ms: ms };
+        self.now = Now { wall_ms: ms, elapsed_ms: ms, uncertainty_ms: 0 };
         self.shard.tick(self.now, &self.settings, &ClusterImage::default())
     }
 

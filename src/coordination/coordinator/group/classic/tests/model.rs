@@ -187,13 +187,13 @@ impl Model {
         let to_ms = self.world.now.elapsed_ms + ms;
         while let Some(at_ms) = self.world.shard.next_deadline().filter(|at_ms| *at_ms <= to_ms) {
             let at_ms = at_ms.max(self.world.now.elapsed_ms);
-            self.world.now = Now { wall_ms: at_ms, elapsed_ms: at_ms };
+            self.world.now = Now { wall_ms: at_ms, elapsed_ms: at_ms, uncertainty_ms: 0 };
             let world = &mut self.world;
             let result = world.shard.tick(world.now, &world.settings, &world.image);
             self.result(result);
             self.assert_laws();
         }
-        self.world.now = Now { wall_ms: to_ms, elapsed_ms: to_ms };
+        self.world.now = Now { wall_ms: to_ms, elapsed_ms: to_ms, uncertainty_ms: 0 };
     }
 
     fn result(&mut self, result: CoordinatorResult) {

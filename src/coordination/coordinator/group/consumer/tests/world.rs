@@ -51,7 +51,7 @@ impl World {
             shard: StandaloneShard::default(),
             settings,
             image: ClusterImage::default(),
-            now: Now { wall_ms: 1_000_000, elapsed_ms: 0 },
+            now: Now { wall_ms: 1_000_000, elapsed_ms: 0, uncertainty_ms: 0 },
             log: Vec::new(),
             tickets: 0,
         };

@@ -81,7 +81,7 @@ impl World {
 
     fn set_time(&mut self, to_ms: Millis) {
         assert!(to_ms >= self.now.elapsed_ms, "the clock went backwards");
-        self.now = Now { wall_ms: to_ms, elapsed_ms: to_ms };
+        self.now = Now { wall_ms: to_ms, elapsed_ms: to_ms, uncertainty_ms: 0 };
     }
 
     /// Sets the topics of the cluster. An existing topic keeps its id.

@@ -1,0 +1,156 @@
+//! The time on which the clocks of the brokers agree (rule S15). Pure.
+//!
+//! Each clock is given as the time that it showed when this machine booted. That stays the same while the clock runs and while the machine
+//! sleeps, and changes only when the clock is set.
+
+use std::time::Duration;
+
+use super::Millis;
+
+/// Clocks that differ by no more than this are equal.
+const TOLERANCE_MS: Millis = 10_000;
+/// A jump of the median counts when it has lasted this long.
+pub const JUMP_COUNTS_AFTER: Duration = Duration::from_secs(600);
+/// A longer time between two runs always counts as a jump: the machine may have booted with a wrong clock.
+const PAUSE_MAX_MS: Millis = 3_600_000;
+
+/// What a broker concludes from the clocks that it knows.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Agreement {
+    /// The median, without a jump that does not count yet.
+    pub accepted: Millis,
+    /// The two clocks in the middle, which are the same one for an odd number.
+    earlier_median: Millis,
+    later_median: Millis,
+    jump: Option<Jump>,
+    /// The accepted time is still that of the last run.
+    is_resuming: bool,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Jump {
+    since: Duration,
+    /// Of all medians since then, the nearest to the accepted time.
+    to: Millis,
+}
+
+pub const fn are_equal(one: Millis, other: Millis) -> bool {
+    one.abs_diff(other) <= TOLERANCE_MS.unsigned_abs()
+}
+
+impl Agreement {
+    pub const fn new(own: Millis) -> Self {
+        Self { accepted: own, earlier_median: own, later_median: own, jump: None, is_resuming: false }
+    }
+
+    /// Continues with the time of the last run.
+    pub const fn resume(&mut self, last: Millis) {
+        self.accepted = last;
+        self.is_resuming = true;
+    }
+
+    /// Applies the clocks of all brokers that are known at `now`. `is_only_broker`: the cluster has no other clock.
+    pub fn observe(&mut self, mut clocks: Vec<Millis>, is_only_broker: bool, now: Duration) {
+        clocks.sort_unstable();
+        let Some(median) = clocks.get(clocks.len().saturating_sub(1) / 2).copied() else { return };
+        self.earlier_median = median;
+        self.later_median = clocks.get(clocks.len() / 2).copied().unwrap_or(median);
+
+        let jump = self.jump_to(median, now);
+        let ends_pause = (is_only_broker || clocks.len() > 1) && std::mem::take(&mut self.is_resuming);
+        let is_short_pause = ends_pause && median.abs_diff(self.accepted) <= PAUSE_MAX_MS.unsigned_abs();
+        if is_short_pause || are_equal(median, self.accepted) {
+            self.accepted = median;
+            self.jump = None;
+        } else if now >= jump.since + JUMP_COUNTS_AFTER {
+            self.accepted = jump.to;
+            self.jump = None;
+        } else {
+            self.jump = Some(jump);
+        }
+    }
+
+    /// A further jump in the same direction does not begin the wait again, so expiry goes on with a clock that keeps jumping.
+    fn jump_to(&self, median: Millis, now: Duration) -> Jump {
+        match self.jump {
+            Some(jump) if jump.to.min(median) > self.accepted => Jump { to: jump.to.min(median), ..jump },
+            Some(jump) if jump.to.max(median) < self.accepted => Jump { to: jump.to.max(median), ..jump },
+            _ => Jump { since: now, to: median },
+        }
+    }
+
+    pub fn earliest(&self) -> Millis {
+        self.accepted.min(self.earlier_median)
+    }
+
+    pub fn latest(&self) -> Millis {
+        self.accepted.max(self.later_median)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY: Millis = 86_400_000;
+
+    /// The earliest and the latest time in days, after these clocks at these minutes.
+    fn days_after(steps: &[(u64, &[Millis])]) -> [Millis; 2] {
+        let mut agreement = Agreement::new(0);
+        for (minute, days) in steps {
+            agreement.observe(
+                days.iter().map(|days| days * DAY).collect(),
+                false,
+                Duration::from_secs(minute * 60),
+            );
+        }
+        [agreement.earliest() / DAY, agreement.latest() / DAY]
+    }
+
+    /// Rule S15.
+    #[test]
+    fn one_clock_of_three_never_counts() {
+        for wrong in [30, -30] {
+            assert_eq!(days_after(&[(0, &[wrong, 0, 0]), (60, &[wrong, 0, 0])]), [0, 0]);
+        }
+    }
+
+    #[test]
+    fn either_of_two_clocks_may_be_right() {
+        assert_eq!(days_after(&[(0, &[30, 0]), (60, &[30, 0])]), [0, 30]);
+        assert_eq!(days_after(&[(0, &[-30, 0]), (60, &[-30, 0])]), [-30, 0]);
+    }
+
+    #[test]
+    fn jump_counts_when_it_has_lasted() {
+        assert_eq!(days_after(&[(0, &[30]), (9, &[30])]), [0, 30]);
+        assert_eq!(days_after(&[(0, &[30]), (10, &[30])]), [30, 30]);
+        assert_eq!(days_after(&[(0, &[-30]), (9, &[-30])]), [-30, 0]);
+        assert_eq!(days_after(&[(0, &[-30]), (10, &[-30])]), [-30, -30]);
+    }
+
+    #[test]
+    fn short_pause_counts_at_once_unless_a_second_clock_is_missing() {
+        const PAUSE: Millis = 3_000_000;
+        let earliest = |clocks: &[Millis], is_only_broker| {
+            let mut agreement = Agreement::new(clocks[0]);
+            agreement.resume(0);
+            agreement.observe(clocks.to_vec(), is_only_broker, Duration::ZERO);
+            agreement.earliest()
+        };
+
+        assert_eq!([earliest(&[PAUSE], true), earliest(&[PAUSE, PAUSE], false)], [PAUSE; 2]);
+        assert_eq!([earliest(&[PAUSE], false), earliest(&[PAUSE, 0], false), earliest(&[DAY], true)], [0; 3]);
+    }
+
+    #[test]
+    fn jump_that_is_taken_back_is_forgotten() {
+        assert_eq!(days_after(&[(0, &[-30]), (5, &[0])]), [0, 0]);
+        assert_eq!(days_after(&[(0, &[30]), (5, &[0]), (10, &[30])]), [0, 30]);
+    }
+
+    #[test]
+    fn each_part_of_a_repeated_jump_waits_its_own_time() {
+        assert_eq!(days_after(&[(0, &[1]), (9, &[30]), (10, &[30])]), [1, 30]);
+    }
+}

@@ -1,0 +1,152 @@
+//! The only module that reads the system clocks.
+//!
+//! Deadlines and waits use [`Clock::elapsed`], which never goes back and includes the time while the machine sleeps (CLOCK_BOOTTIME): after a
+//! suspend, the lease has expired.
+//!
+//! One wall clock is no evidence of an age (rule S15). What can expire is stamped with [`Clock::latest_ms`], and expires by
+//! [`Clock::earliest_ms`]. Both are [`Clock::now_ms`] while the clocks of the brokers agree.
+
+mod agreement;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::{Duration, SystemTime};
+
+use parking_lot::Mutex;
+
+use self::agreement::Agreement;
+pub use self::agreement::{JUMP_COUNTS_AFTER, are_equal};
+
+/// Milliseconds since the Unix epoch, as Kafka's timestamps.
+pub type Millis = i64;
+
+/// The system clock, or a clock that a test advances. Cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub struct Clock(Source);
+
+#[derive(Debug, Clone, Default)]
+enum Source {
+    #[default]
+    System,
+    Broker(Arc<AgreedTime>),
+    Manual(Arc<AtomicI64>),
+}
+
+/// An [`Agreement`], and copies of its results that appends read without a lock.
+#[derive(Debug)]
+struct AgreedTime {
+    agreement: Mutex<Agreement>,
+    earliest: AtomicI64,
+    latest: AtomicI64,
+}
+
+impl Clock {
+    /// The system's clocks.
+    pub const fn system() -> Self {
+        Self(Source::System)
+    }
+
+    /// The system's clocks, for a broker that calls [`Clock::compare`] every few seconds.
+    pub fn of_broker() -> Self {
+        let own = Self::system().own_boot_ms();
+        let agreement = Mutex::new(Agreement::new(own));
+        Self(Source::Broker(Arc::new(AgreedTime { agreement, earliest: own.into(), latest: own.into() })))
+    }
+
+    /// A clock that stays at `now_ms` until [`Clock::advance`].
+    pub fn manual(now_ms: Millis) -> Self {
+        Self(Source::Manual(Arc::new(AtomicI64::new(now_ms))))
+    }
+
+    /// The wall clock of this machine. It may jump in both directions.
+    #[allow(clippy::disallowed_methods, reason = "through libc, where tests can shift it")]
+    pub fn now_ms(&self) -> Millis {
+        match &self.0 {
+            Source::System | Source::Broker(_) => {
+                let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+                Millis::try_from(now.as_millis()).unwrap_or(Millis::MAX)
+            }
+            Source::Manual(now) => now.load(Ordering::Relaxed),
+        }
+    }
+
+    /// The earliest time that it may be.
+    pub fn earliest_ms(&self) -> Millis {
+        self.agreed_ms(|time| time.earliest.load(Ordering::Relaxed))
+    }
+
+    /// The latest time that it may be.
+    pub fn latest_ms(&self) -> Millis {
+        self.agreed_ms(|time| time.latest.load(Ordering::Relaxed))
+    }
+
+    /// The time to store for [`Clock::resume`].
+    pub fn accepted_ms(&self) -> Millis {
+        self.agreed_ms(|time| time.agreement.lock().accepted)
+    }
+
+    fn agreed_ms(&self, boot_ms: impl FnOnce(&AgreedTime) -> Millis) -> Millis {
+        let own = self.now_ms();
+        let Source::Broker(time) = &self.0 else { return own };
+
+        let agreed = boot_ms(time).saturating_add(self.elapsed_ms());
+        if are_equal(own, agreed) { own } else { agreed }
+    }
+
+    /// When this machine booted, by a wall clock that shows `now_ms`.
+    pub fn boot_ms(&self, now_ms: Millis) -> Millis {
+        now_ms.saturating_sub(self.elapsed_ms())
+    }
+
+    pub fn own_boot_ms(&self) -> Millis {
+        self.boot_ms(self.now_ms())
+    }
+
+    /// Compares this machine's wall clock with its past, and with the `others`, each as its [`Clock::boot_ms`].
+    pub fn compare(&self, others: impl IntoIterator<Item = Millis>, is_only_broker: bool) {
+        let clocks = others.into_iter().chain([self.own_boot_ms()]).collect();
+        self.change_agreement(|agreement| agreement.observe(clocks, is_only_broker, self.elapsed()));
+    }
+
+    /// Continues after a run that ended at `last_ms`.
+    pub fn resume(&self, last_ms: Millis) {
+        self.change_agreement(|agreement| agreement.resume(self.boot_ms(last_ms)));
+    }
+
+    fn change_agreement(&self, change: impl FnOnce(&mut Agreement)) {
+        let Source::Broker(time) = &self.0 else { return };
+        let mut agreement = time.agreement.lock();
+        change(&mut agreement);
+
+        time.earliest.store(agreement.earliest(), Ordering::Relaxed);
+        time.latest.store(agreement.latest(), Ordering::Relaxed);
+    }
+
+    /// Time since boot, including suspended time. It never goes back.
+    pub fn elapsed(&self) -> Duration {
+        match &self.0 {
+            Source::System | Source::Broker(_) => {
+                let now = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
+                Duration::new(
+                    u64::try_from(now.tv_sec).unwrap_or_default(),
+                    u32::try_from(now.tv_nsec).unwrap_or_default(),
+                )
+            }
+            Source::Manual(now) => {
+                Duration::from_millis(u64::try_from(now.load(Ordering::Relaxed)).unwrap_or_default())
+            }
+        }
+    }
+
+    /// [`Clock::elapsed`] in milliseconds.
+    pub fn elapsed_ms(&self) -> Millis {
+        Millis::try_from(self.elapsed().as_millis()).unwrap_or(Millis::MAX)
+    }
+
+    /// Advances a manual clock. Has no effect on the system clock.
+    pub fn advance(&self, by: Duration) {
+        if let Source::Manual(now) = &self.0 {
+            now.fetch_add(i64::try_from(by.as_millis()).unwrap_or(i64::MAX), Ordering::Relaxed);
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! Confirms that the settings of this broker are current, before they remove records (rule S16).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ketcd_base::debug;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use super::BrokerContext;
+use crate::client::reports::ProblemKind;
+use crate::metadata::MetadataError;
+
+/// Pause between two checks whether a broker that seems offline refuses etcd.
+const PACE: Duration = Duration::from_secs(5);
+/// How long a check waits until the logs have the settings of the image.
+const APPLY_MAX: Duration = Duration::from_secs(30);
+
+const REFUSED: &str = "another broker refuses this etcd, which lacks changes that it has seen, so retention and compaction wait: \
+`ketcd meta restore --replace` with the directories of all brokers brings the newer metadata back, and `ketcd meta restore --accept` goes on without it";
+
+/// Responds to the requests of the logs, until `stop`.
+pub async fn run(cx: Arc<BrokerContext>, stop: CancellationToken) {
+    let Some(checks) = cx.log_dirs.settings_checks() else { return };
+    while let Some(requests) = stop.run_until_cancelled(timeout(PACE, checks.next())).await {
+        let requests = requests.unwrap_or_default();
+        if requests.is_empty() && cx.are_all_registered() {
+            cx.health.set_problem(ProblemKind::EtcdRefusedByOther, None);
+        } else if stop.run_until_cancelled(cx.has_current_settings()).await == Some(true) {
+            for request in requests {
+                let _ = request.send(());
+            }
+        }
+    }
+}
+
+impl BrokerContext {
+    /// Waits until the image and the logs have all settings that etcd has now. Returns false if that fails, or if etcd has lost settings.
+    pub(in crate::broker) async fn has_current_settings(&self) -> bool {
+        if !self.is_etcd_reachable() || self.metadata.refuses_etcd() {
+            return false;
+        }
+        self.check_settings()
+            .await
+            .inspect_err(|error| debug!(%error, "the settings cannot be confirmed"))
+            .unwrap_or(false)
+    }
+
+    async fn check_settings(&self) -> Result<bool, MetadataError> {
+        self.metadata.catch_up().await?;
+        let is_refused = self.metadata.is_etcd_refused_by_other().await?;
+        self.health.set_problem(ProblemKind::EtcdRefusedByOther, is_refused.then(|| (1, REFUSED.to_owned())));
+
+        self.wait_until_applied(self.image().revision, APPLY_MAX).await?;
+        Ok(!is_refused)
+    }
+
+    fn are_all_registered(&self) -> bool {
+        let image = self.image();
+        image.broker_meta.keys().all(|id| image.brokers.contains_key(id))
+    }
+}

@@ -1,0 +1,47 @@
+//! The last removals of a partition's records, for `ketcd why`.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use super::{Reports, why};
+use crate::broker::peers::ReadReport;
+use crate::client::reports::{REMOVALS_ENTRY, RemovalReport};
+use crate::log::{PastRemoval, UNKNOWN_END};
+use crate::types::TopicPartition;
+
+/// The rest of the answer is needed most while brokers do not respond.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Reports {
+    /// The value of [`REMOVALS_ENTRY`].
+    pub fn own_removals(&self, partition: &TopicPartition) -> Vec<RemovalReport> {
+        let report = |PastRemoval { at_ms, label, reason, offsets }| RemovalReport {
+            at: why::time(at_ms),
+            broker: self.cx.id().get(),
+            reason: label.name().to_owned(),
+            evidence: reason.to_string(),
+            start_offset: offsets.start,
+            end_offset: (offsets.end != UNKNOWN_END).then_some(offsets.end),
+        };
+        self.cx.log_dirs.past_removals(partition).into_iter().map(report).collect()
+    }
+
+    /// Those of all brokers that respond, the newest first. Any of them may have been a replica.
+    pub async fn removals(&self, partition: &TopicPartition) -> Vec<RemovalReport> {
+        let peers = &self.restore.peers;
+        let name = &format!("{REMOVALS_ENTRY}{partition}");
+        let others = peers.others().into_iter().map(|id| async move {
+            let json = tokio::time::timeout(TIMEOUT, peers.ask_broker(id, &ReadReport(id, name)))
+                .await
+                .ok()?
+                .ok()??;
+            serde_json::from_str::<Vec<RemovalReport>>(&json).ok()
+        });
+
+        let mut removals = self.own_removals(partition);
+        removals.extend(join_all(others).await.into_iter().flatten().flatten());
+        removals.sort_by(|one, other| other.at.cmp(&one.at));
+        removals
+    }
+}

@@ -1,0 +1,50 @@
+//! Lets the logs ask the broker whether their settings are current, before these remove records (rule S16).
+
+use parking_lot::Mutex;
+use tokio::sync::{Notify, oneshot};
+
+use super::LogDir;
+use crate::log::partition_log::Log;
+
+/// Receives a value when the logs have all settings that etcd had at the request. It is closed if the broker cannot tell.
+pub type Confirmation = oneshot::Receiver<()>;
+
+/// The requests that wait for the broker.
+#[derive(Debug, Default)]
+pub struct SettingsChecks {
+    waiting: Mutex<Vec<oneshot::Sender<()>>>,
+    added: Notify,
+}
+
+impl SettingsChecks {
+    /// Waits for requests, and takes all of them. Cancel safe.
+    pub async fn next(&self) -> Vec<oneshot::Sender<()>> {
+        self.added.notified().await;
+        std::mem::take(&mut *self.waiting.lock())
+    }
+}
+
+impl LogDir {
+    /// A full disk does not wait: without its last settings it would take no records until etcd is back.
+    pub fn confirm_settings(&self) -> Confirmation {
+        let (sender, confirmation) = oneshot::channel();
+        match &self.options.settings_checks {
+            Some(checks) if !self.is_full() => {
+                checks.waiting.lock().push(sender);
+                checks.added.notify_one();
+            }
+            _ => {
+                let _ = sender.send(());
+            }
+        }
+        confirmation
+    }
+}
+
+impl Log {
+    /// Whether this log has all settings that etcd has now, or may act as if it had.
+    pub async fn has_current_settings(&self) -> bool {
+        let confirmation = self.log_dir().confirm_settings();
+        confirmation.await.is_ok()
+    }
+}

@@ -1,0 +1,284 @@
+//! Chosen histories, one for each way in which an accident could erase acknowledged records.
+
+use harness::{client, eventually_blocking, program, scenario};
+use kafka_protocol::messages::FindCoordinatorRequest;
+
+use super::Operator;
+use super::cases::under_running_brokers;
+use super::changes::{AGING, COMPACTED};
+use super::restores::{REFUSALS, Restore, RestoreMethod};
+
+/// Runs `history` on a cluster with the fixed topics, and checks the records afterwards.
+fn run(history: impl AsyncFnOnce(&mut Operator)) {
+    scenario::run(async {
+        let Some(mut operator) = Operator::start(1, None).await else { return };
+        operator.create_fixed_topics().await;
+        history(&mut operator).await;
+        operator.repair().await;
+        operator.check().await;
+    });
+}
+
+#[test]
+fn most_complete_log_wins_after_a_power_failure() {
+    run(async |operator| {
+        operator.lose_power().await;
+        operator.repair().await;
+        // The former leaders lead again, and report no loss.
+        operator.run("cluster elect");
+    });
+}
+
+#[test]
+fn complete_log_that_returns_after_an_unclean_election_is_set_aside() {
+    run(async |operator| {
+        for topic in [AGING, COMPACTED] {
+            let values = operator.elect_stale_replica(topic).await;
+            operator.start_others().await;
+            operator.check_kept(topic, &values).await;
+
+            let why = operator.run(&format!("why {topic}-1"));
+            assert!(why.contains("set_aside") && why.contains("may have lacked records"), "{why}");
+        }
+    });
+}
+
+#[test]
+fn log_that_was_replaced_after_an_unclean_election_is_set_aside() {
+    run(async |operator| {
+        let values = operator.elect_stale_replica(AGING).await;
+        operator.run(&format!("topic reassign {AGING} 1={} --wait", operator.cluster.running()[0]));
+        operator.start_others().await;
+        eventually_blocking("a stray", || {
+            operator.attempt("topic strays -o json").stdout.contains(&format!("{AGING}-1"))
+        });
+        operator.check_kept(AGING, &values).await;
+    });
+}
+
+#[test]
+fn records_that_were_set_aside_are_a_warning_until_they_expire() {
+    run(async |operator| {
+        operator.elect_stale_replica(AGING).await;
+        operator.start_others().await;
+        let health = || operator.attempt("cluster health -o json");
+        eventually_blocking("the cluster is healthy", || health().code == 0);
+        assert!(health().stdout.contains("records_set_aside"));
+
+        operator.records.topics().remove(AGING);
+        operator.run(&format!("config set --topic {AGING} retention.ms=1"));
+        eventually_blocking("the strays expire", || {
+            operator.attempt("topic strays -o json").stdout.trim() == "[]"
+        });
+        assert!(!health().stdout.contains("records_set_aside"));
+
+        let brokers = operator.cluster.brokers.values();
+        assert!(
+            brokers.map(|it| it.metric(r#"ketcd_log_removals_total{reason="stray_expired"}"#)).sum::<f64>()
+                >= 2.0
+        );
+    });
+}
+
+#[test]
+fn clock_that_is_ahead_removes_no_record() {
+    run(async |operator| {
+        let preferred = operator.cluster.view(AGING).await.partitions[&0].replicas[0];
+        operator.with_wrong_clock(preferred, 30, |_| ()).await;
+    });
+}
+
+#[test]
+fn topic_that_was_deleted_while_a_clock_was_behind_can_be_undeleted() {
+    run(async |operator| {
+        let delete = |operator: &mut Operator| {
+            program::run(&[
+                "topic",
+                "delete",
+                COMPACTED,
+                "--yes",
+                "-b",
+                &operator.cluster.brokers[&1].bootstrap(),
+            ])
+            .ok();
+            operator.records.topics().get_mut(COMPACTED).unwrap().is_deleted = true;
+        };
+        operator.with_wrong_clock(1, -30, delete).await;
+        for topic in operator.records.names(true) {
+            operator.undelete(topic).await;
+        }
+    });
+}
+
+/// The topic had no settings in the volume, so no key of the rolled back etcd has an older revision.
+async fn volume_without_a_first_setting(operator: &mut Operator) -> std::path::PathBuf {
+    operator.run("topic create plain");
+    let volume = operator.volume();
+    operator.records.topics().entry("plain".to_owned()).or_default();
+    operator.set_retention("plain", "-1").await;
+    volume
+}
+
+#[test]
+fn volume_of_etcd_that_has_caught_up_is_refused() {
+    for stopped in [vec![], vec![1, 2, 3, 4]] {
+        run(async |operator| {
+            let path = volume_without_a_first_setting(operator).await;
+            operator
+                .restore(Restore {
+                    way: RestoreMethod::Volume { path, catches_up: true },
+                    stopped,
+                    new_disk: None,
+                })
+                .await;
+            assert!(operator.refusals() > 0);
+            operator.run("config set --topic plain retention.ms=-1 segment.ms=1000000");
+        });
+    }
+}
+
+#[test]
+fn rollback_stays_refused_after_a_restart_although_the_history_is_compacted() {
+    run(async |operator| {
+        let volume = volume_without_a_first_setting(operator).await;
+        operator.restore_volume(&volume, false).await;
+        operator.cluster.at(1).wait_for_line(0, REFUSALS[1]);
+        operator.cluster.kill(1);
+
+        operator.write_as_other_clients().await;
+        let mut etcd = operator.cluster.etcd.client().await;
+        let revision = etcd.get("another", None).await.unwrap().header().unwrap().revision();
+        etcd.compact(revision, None).await.unwrap();
+
+        operator.cluster.at(1).spawn();
+        operator.cluster.at(1).wait_for_line(0, REFUSALS[0]);
+        operator.until_restored(Some(0)).await;
+        operator.run("config set --topic plain retention.ms=-1 segment.ms=1000000");
+    });
+}
+
+#[test]
+fn broker_that_has_missed_the_lost_changes_neither_removes_records_nor_ends_the_hold() {
+    for accepts in [true, false] {
+        run(async |operator| {
+            operator.run("topic create plain -r 4");
+            operator.kill(&[4]).await;
+            let volume = operator.volume();
+            operator.run("config set --topic plain retention.ms=-1");
+            operator.until_all_describe("plain", "-1");
+            operator.records.topics().entry("plain".to_owned()).or_default();
+            operator.records.write_to(&operator.cluster.answering(), "plain", 0).await;
+
+            operator.restore_volume(&volume, true).await;
+            for id in 1..=3 {
+                operator.cluster.at(id).wait_for_line(0, REFUSALS[1]);
+                operator.cluster.end_session(id).await;
+            }
+            operator.cluster.at(4).spawn();
+            operator.cluster.at(4).wait_for_line(0, "etcd_refused_by_other");
+
+            let copies = operator.copies().unwrap();
+            let decision = if accepts { "--accept".to_owned() } else { format!("{copies} --replace") };
+            operator.confirm(&format!("meta restore {decision}"));
+            operator.until_restored(None).await;
+            operator.until_all_describe("plain", "-1");
+            assert_eq!(operator.has_held_values(), accepts);
+            operator.run("config set --topic plain retention.ms=-1 segment.ms=1000000");
+        });
+    }
+}
+
+#[test]
+fn settings_whose_key_is_deleted_hold_until_an_operator_decides() {
+    run(async |operator| {
+        operator.run("topic create unset -c retention.ms=-1");
+        operator.run("config unset --topic unset retention.ms");
+
+        for stopped in [vec![], vec![1, 2, 3, 4]] {
+            let topic = operator.create_topic(1, 3, false).await;
+            assert!(!operator.has_held_values());
+
+            operator.stop(&stopped);
+            let key = format!("{}config/topics/{topic}", harness::cluster::PREFIX);
+            assert_eq!(operator.cluster.etcd.client().await.delete(key, None).await.unwrap().deleted(), 1);
+            operator.start_others().await;
+
+            eventually_blocking("health names the key", || {
+                operator.attempt("cluster health -o json").stdout.contains("its key was deleted")
+            });
+            operator.run(&format!("config set --topic {topic} segment.ms=1000000"));
+            operator.until_all_describe(&topic, "-1");
+        }
+    });
+}
+
+#[test]
+fn restore_of_deleted_keys_changes_no_setting() {
+    run(async |operator| {
+        let copy = format!("meta restore {} --replace", operator.cluster.data_of(1).display());
+        eventually_blocking("a copy has the topics", || {
+            operator.attempt(&copy).stderr.contains("has the same topics")
+        });
+        operator.restore(under_running_brokers(RestoreMethod::DeletedKeys)).await;
+        assert!(operator.run(&format!("topic describe {COMPACTED} -o json")).contains(r#""compact""#));
+    });
+}
+
+#[test]
+fn topic_that_has_vanished_in_a_restore_is_not_auto_created_and_keeps_its_offsets() {
+    run(async |operator| {
+        operator.run(&format!("topic consume {AGING} --group other --from start -n 1"));
+        for way in [RestoreMethod::Replace, |path| RestoreMethod::Lost(Some(path))] {
+            let backup = operator.backup();
+            let topic = operator.create_topic(1, 3, false).await;
+            operator.run(&format!("group seek {topic} --topic {topic} --to-offset 1 --yes"));
+
+            operator.restore(under_running_brokers(way(backup))).await;
+            operator.request_vanished_topics().await;
+            operator.repair().await;
+            assert_eq!(
+                operator.attempt(&format!("group lag {topic} -o json")).json()[0]["partitions"][0]["committed"],
+                1
+            );
+        }
+    });
+}
+
+#[test]
+fn default_of_the_brokers_elects_no_stale_replica_of_the_transaction_log() {
+    const LOG: &str = "__transaction_state";
+    const UNCLEAN: &str = "unclean.leader.election.enable";
+
+    run(async |operator| {
+        let find = FindCoordinatorRequest::default()
+            .with_key_type(1)
+            .with_coordinator_keys(vec![client::text("id")]);
+        operator.cluster.at(1).peer().await.call_at(&find, 4).await.unwrap();
+        operator.cluster.until_in_sync(LOG).await;
+        // As earlier versions have created it.
+        assert!(operator.run(&format!("topic describe {LOG} -o json")).contains(UNCLEAN));
+        operator.run(&format!("config unset --topic {LOG} {UNCLEAN}"));
+        operator.run(&format!("config set {UNCLEAN}=true"));
+
+        let stale = operator.cluster.view(AGING).await.partitions[&0].replicas[0];
+        operator.kill(&[stale]).await;
+        for topic in [LOG, AGING] {
+            operator
+                .cluster
+                .until(topic, "it leaves the ISRs", |view| {
+                    view.partitions.values().all(|it| !it.isr.contains(&stale))
+                })
+                .await;
+        }
+        operator.kill(&operator.cluster.running()).await;
+        operator.records.topics().values_mut().for_each(|topic| topic.give_up());
+
+        operator.cluster.restart(stale).await;
+        operator
+            .cluster
+            .until(AGING, "an unclean election", |view| view.partitions[&0].leader == stale)
+            .await;
+        assert_eq!(operator.cluster.view(LOG).await.led_by(stale), [0; 0]);
+        operator.start_others().await;
+    });
+}
