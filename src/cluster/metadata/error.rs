@@ -147,6 +147,12 @@ pub enum MetadataError {
         "`ketcd meta restore --replace` is replacing the metadata in etcd; if it was interrupted, run it again"
     )]
     BeingReplaced,
+    /// Another broker has seen changes that etcd lacks.
+    #[error(
+        "another broker refuses this etcd, which lacks changes that it has seen: `ketcd meta restore --replace` with the directories of all \
+         brokers brings the newer metadata back, and `ketcd meta restore --accept` goes on without it"
+    )]
+    RefusedByOther,
     /// This etcd belongs to a Kubernetes control plane.
     #[error(
         "this etcd holds a Kubernetes control plane (/registry/ keys); use another etcd, or force it with etcd.allow.kubernetes=true"
@@ -217,6 +223,7 @@ impl MetadataError {
             | Self::RolledBack { .. }
             | Self::ChangeRolledBack { .. }
             | Self::BeingReplaced
+            | Self::RefusedByOther
             | Self::SharedWithKubernetes
             | Self::UnsupportedFeature { .. }
             | Self::InvalidOption { .. }

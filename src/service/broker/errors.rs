@@ -140,7 +140,7 @@ pub const fn of_metadata(error: &MetadataError) -> ErrorCode {
         | MetadataError::ClusterIdMismatch { .. }
         | MetadataError::RolledBack { .. }
         | MetadataError::ChangeRolledBack { .. }
-        | MetadataError::BeingReplaced
+        | MetadataError::BeingReplaced | MetadataError::RefusedByOther
         | MetadataError::SharedWithKubernetes
         | MetadataError::UnsupportedFeature { .. }
         | MetadataError::InvalidOption { .. }

@@ -158,23 +158,43 @@ fn rollback_stays_refused_after_a_restart_although_the_history_is_compacted() {
 }
 
 #[test]
-fn broker_that_has_missed_the_lost_changes_neither_removes_records_nor_ends_the_hold() {
+fn broker_that_has_missed_the_lost_changes_waits_while_others_refuse_etcd() {
+    run(async |operator| {
+        // In the volume, it is still in sync.
+        operator.cluster.freeze(4);
+        let volume = operator.volume();
+        operator.kill(&[4]).await;
+        for partition in [0, 1] {
+            operator.records.write_to(&operator.cluster.answering(), AGING, partition).await;
+        }
+
+        operator.restore_volume(&volume, true).await;
+        operator.cluster.at(1).wait_for_line(0, REFUSALS[1]);
+        operator.cluster.at(4).spawn();
+        operator.cluster.at(4).wait_for_line(0, "another broker refuses this etcd");
+        operator.until_restored(Some(0)).await;
+    });
+}
+
+#[test]
+fn broker_that_has_followed_a_rollback_does_not_replace_the_newer_settings() {
     for accepts in [true, false] {
         run(async |operator| {
-            operator.run("topic create plain -r 4");
-            operator.kill(&[4]).await;
+            operator.stop(&[4]);
+            operator.run("topic create plain");
             let volume = operator.volume();
             operator.run("config set --topic plain retention.ms=-1");
             operator.until_all_describe("plain", "-1");
             operator.records.topics().entry("plain".to_owned()).or_default();
             operator.records.write_to(&operator.cluster.answering(), "plain", 0).await;
 
+            operator.stop(&[1, 2, 3]);
             operator.restore_volume(&volume, true).await;
+            operator.cluster.restart(4).await;
             for id in 1..=3 {
-                operator.cluster.at(id).wait_for_line(0, REFUSALS[1]);
-                operator.cluster.end_session(id).await;
+                operator.cluster.at(id).spawn();
+                operator.cluster.at(id).wait_for_line(0, REFUSALS[0]);
             }
-            operator.cluster.at(4).spawn();
             operator.cluster.at(4).wait_for_line(0, "etcd_refused_by_other");
 
             let copies = operator.copies().unwrap();

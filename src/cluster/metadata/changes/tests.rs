@@ -63,15 +63,14 @@ fn controller_change_requires_its_candidate_key() {
 }
 
 #[test]
-fn empty_configuration_deletes_its_key() {
-    let key = Key::Config(ConfigEntity::Topic(TopicName::new("t").unwrap()));
-    let entries = |entries: &[&str]| ConfigValue {
-        entries: entries.iter().map(|name| ((*name).to_owned(), "b".to_owned())).collect(),
+fn empty_configuration_keeps_the_key_of_a_topic_and_deletes_that_of_a_broker() {
+    let before = ConfigValue { entries: [("a".to_owned(), "b".to_owned())].into() };
+    let emptied = |entity| {
+        let change = |_: &ConfigValue| Ok::<_, ()>(ConfigValue { entries: [].into() });
+        script(&written(configs::replace(&Key::Config(entity), &present(before.clone()), change)))
+            .pop()
+            .unwrap()
     };
-    let last = |next: ConfigValue| {
-        let change = |_: &ConfigValue| Ok::<_, ()>(next.clone());
-        script(&written(configs::replace(&key, &present(entries(&["before"])), change))).pop().unwrap()
-    };
-    assert_eq!(last(entries(&[])), "delete /k/config/topics/t .. ");
-    assert_eq!(last(entries(&["a"])), "put /k/config/topics/t lease 0");
+    assert_eq!(emptied(ConfigEntity::Topic(TopicName::new("t").unwrap())), "put /k/config/topics/t lease 0");
+    assert_eq!(emptied(ConfigEntity::Broker(BrokerId(1))), "delete /k/config/brokers/1 .. ");
 }

@@ -52,7 +52,9 @@ impl StartWait {
         let is_retriable = error.retriable();
         // A pod that ends cannot run the command that restores its copy. Elsewhere, an empty etcd is more likely the wrong one.
         let is_lost = error.is_empty_etcd() && self.limit == Duration::MAX;
-        let needs_restore = is_lost || error.is_older_etcd() || error == MetadataError::BeingReplaced;
+        let needs_restore = is_lost
+            || error.is_older_etcd()
+            || matches!(error, MetadataError::BeingReplaced | MetadataError::RefusedByOther);
         let waits = is_retriable || (self.waits_for_operator && needs_restore);
         if !waits {
             return Err(error);
@@ -77,7 +79,7 @@ impl StartWait {
             let what = if is_retriable {
                 "etcd is unreachable: the start waits for it"
             } else {
-                "etcd lacks metadata that this broker has seen: the start waits for an operator"
+                "etcd lacks metadata that a broker has seen: the start waits for an operator"
             };
             warn!(why, waited_s = since.as_secs(), limit, "{what}");
         }

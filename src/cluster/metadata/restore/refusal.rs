@@ -1,4 +1,4 @@
-//! A broker that refuses a rollback tells those that have not seen the lost changes, and would follow an older retention (rule S16).
+//! A broker that refuses a rollback tells those that have not seen the lost changes. They do not start, and remove no records (rule S16).
 //!
 //! It keeps a lease alive whose id all brokers can compute. A key would change the revisions by which brokers compare the restored metadata.
 

@@ -212,7 +212,9 @@ impl Registrar {
         let seen = self.state_file.state();
         let position = cluster.position(revision);
         let last_write = self.connector.find_write(&self.keys, seen.last_write_before(position));
-        let (last_write, lead) = tokio::try_join!(last_write, self.connector.raft_lead())?;
+        let is_refused = self.connector.is_refused(&self.keys, position.generation);
+        let (last_write, lead, is_refused) =
+            tokio::try_join!(last_write, self.connector.raft_lead(), is_refused)?;
         let mut signs = RestoreSigns { revision, lead, snapshot_end: 0 };
         let was_restored = signs.was_restored(cluster);
 
@@ -239,6 +241,8 @@ impl Registrar {
             Continuity::Accepted => {
                 Some(signs.accept(cluster, seen.restore_generation, self.options.clock.now_ms()))
             }
+            // An outdated ISR could elect this broker, in an epoch that the others have used already.
+            _ if is_refused && !self.options.accept_rollback => return Err(MetadataError::RefusedByOther),
             Continuity::Continues
             | Continuity::LacksSettings(_)
             | Continuity::Restored

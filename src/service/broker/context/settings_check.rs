@@ -16,9 +16,6 @@ const PACE: Duration = Duration::from_secs(5);
 /// How long a check waits until the logs have the settings of the image.
 const APPLY_MAX: Duration = Duration::from_secs(30);
 
-const REFUSED: &str = "another broker refuses this etcd, which lacks changes that it has seen, so retention and compaction wait: \
-`ketcd meta restore --replace` with the directories of all brokers brings the newer metadata back, and `ketcd meta restore --accept` goes on without it";
-
 /// Responds to the requests of the logs, until `stop`.
 pub async fn run(cx: Arc<BrokerContext>, stop: CancellationToken) {
     let Some(checks) = cx.log_dirs.settings_checks() else { return };
@@ -49,7 +46,12 @@ impl BrokerContext {
     async fn check_settings(&self) -> Result<bool, MetadataError> {
         self.metadata.catch_up().await?;
         let is_refused = self.metadata.is_etcd_refused_by_other().await?;
-        self.health.set_problem(ProblemKind::EtcdRefusedByOther, is_refused.then(|| (1, REFUSED.to_owned())));
+        self.health.set_problem(
+            ProblemKind::EtcdRefusedByOther,
+            is_refused.then(|| {
+                (1, format!("retention and compaction wait, because {}", MetadataError::RefusedByOther))
+            }),
+        );
 
         self.wait_until_applied(self.image().revision, APPLY_MAX).await?;
         Ok(!is_refused)

@@ -4,7 +4,6 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
 use super::LogDir;
-use crate::log::partition_log::Log;
 
 /// Receives a value when the logs have all settings that etcd had at the request. It is closed if the broker cannot tell.
 pub type Confirmation = oneshot::Receiver<()>;
@@ -38,13 +37,5 @@ impl LogDir {
             }
         }
         confirmation
-    }
-}
-
-impl Log {
-    /// Whether this log has all settings that etcd has now, or may act as if it had.
-    pub async fn has_current_settings(&self) -> bool {
-        let confirmation = self.log_dir().confirm_settings();
-        confirmation.await.is_ok()
     }
 }

@@ -21,6 +21,12 @@ use crate::log::segment::scan::{index_of, map_segment};
 use crate::types::{MaybeFuture, Millis, Offset};
 
 impl Log {
+    /// Whether this log has all settings that etcd has now, or may act as if it had.
+    pub async fn has_current_settings(&self) -> bool {
+        let confirmation = self.log_dir().confirm_settings();
+        confirmation.await.is_ok()
+    }
+
     /// Deletes whole segments that the topic's retention no longer keeps, as of `now` on the wall clock. Returns how many.
     pub fn apply_retention(self: &Arc<Self>, now: Millis) -> MaybeFuture<Result<usize, Unusable>> {
         self.submit(move |log, state| log.retain(state, now))
