@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::{BrokerEpoch, BrokerId, LeaderEpoch, Millis, Offset, TopicId, TopicName, enumeration};
+use crate::types::{RestoreId, BrokerEpoch, BrokerId, LeaderEpoch, Millis, Offset, TopicId, TopicName, enumeration};
 
 /// An array of the broker's problems, each with `kind`, `count` and `text`.
 pub const PROBLEMS_ENTRY: &str = "ketcd.problems";
@@ -353,7 +353,7 @@ pub struct PlannedMove {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct RestoredLogs {
     /// The restore that it is about.
-    pub restore: (u32, i64),
+    pub restore: RestoreId,
     pub logs: Vec<RestoredLog>,
     /// Partitions whose logs may still grow, or cannot be read.
     pub unknown: BTreeSet<(TopicId, i32)>,

@@ -142,6 +142,11 @@ impl TopicId {
         let spread = (epochs + 1).wrapping_mul(u128::from_be_bytes(*b"record set aside"));
         Self(Uuid::from_u128(self.0.as_u128().wrapping_add(spread)))
     }
+
+    /// An id of its own for a damaged copy in a log directory: it may be the longest one, and still lack records of the others.
+    pub const fn of_copy_in(self, directory: Uuid) -> Self {
+        Self(Uuid::from_u128(self.0.as_u128() ^ directory.as_u128()))
+    }
 }
 
 impl fmt::Display for TopicId {
@@ -193,6 +198,17 @@ pub fn decode_uuid(text: &str) -> Result<Uuid, InvalidUuid> {
         .ok()
         .and_then(|bytes| Uuid::from_slice(&bytes).ok())
         .ok_or_else(|| InvalidUuid { text: text.to_owned() })
+}
+
+
+/// Names a restore of the metadata by its generation and its restored revision. A later restore has a larger id. In JSON it is an array.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct RestoreId(u32, i64);
+
+impl RestoreId {
+    pub const fn new(generation: u32, restored_revision: i64) -> Self {
+        Self(generation, restored_revision)
+    }
 }
 
 #[cfg(test)]

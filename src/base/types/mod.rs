@@ -26,7 +26,7 @@ pub use clock::{Clock, Millis};
 pub use enumeration::enumeration;
 pub use ids::{
     BrokerEpoch, BrokerId, ControllerEpoch, LeaderEpoch, Offset, PartitionEpoch, Producer, ProducerEpoch,
-    ProducerId, TopicId,
+    ProducerId, RestoreId, TopicId,
 };
 pub use location::Location;
 pub use maybe_future::MaybeFuture;

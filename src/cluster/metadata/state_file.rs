@@ -17,7 +17,7 @@ use super::image::ClusterImage;
 use super::keys::Position;
 use super::restore::last_write::LastWrite;
 use crate::sys::files::small_file;
-use crate::types::task;
+use crate::types::{RestoreId, task};
 
 const FILE_NAME: &str = "etcd-session.json";
 
@@ -53,7 +53,7 @@ impl PersistedSession {
 
     /// The last write that this node has seen, unless the metadata at `position` has been marked as restored since.
     pub fn last_write_before(&self, position: Position) -> Option<&LastWrite> {
-        if position.restore() == (self.restore_generation, self.restored_revision) {
+        if position.restore() == RestoreId::new(self.restore_generation, self.restored_revision) {
             self.last_write.as_ref()
         } else {
             None

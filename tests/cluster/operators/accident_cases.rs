@@ -2,6 +2,7 @@
 
 use harness::{client, eventually_blocking, program, scenario};
 use kafka_protocol::messages::FindCoordinatorRequest;
+use ketcd::protocol::records::batch::BATCH_HEADER_BYTES;
 
 use super::Operator;
 use super::cases::under_running_brokers;
@@ -39,6 +40,35 @@ fn complete_log_that_returns_after_an_unclean_election_is_set_aside() {
 
             let why = operator.run(&format!("why {topic}-1"));
             assert!(why.contains("set_aside") && why.contains("may have lacked records"), "{why}");
+        }
+    });
+}
+
+#[test]
+fn damaged_log_that_returns_after_an_unclean_election_keeps_its_intact_records() {
+    run(async |operator| {
+        operator.run("topic create single -c retention.ms=-1");
+        operator.records.topics().entry("single".to_owned()).or_default();
+        operator.records.write_to_all("single").await;
+        let last = operator.elect_stale_replica("single").await.pop().unwrap();
+
+        for id in operator.cluster.view("single").await.partitions[&0].replicas.clone() {
+            if !operator.cluster.brokers[&id].is_running() {
+                let segment = operator.cluster.data_of(id).join(format!("single-0/{:020}.log", 0));
+                let mut bytes = std::fs::read(&segment).unwrap();
+                bytes[BATCH_HEADER_BYTES] ^= 1;
+                std::fs::write(segment, bytes).unwrap();
+            }
+        }
+        operator.start_others().await;
+        operator.cluster.until_in_sync("single").await;
+
+        let strays = operator.attempt("topic strays -o json").json();
+        assert_eq!(strays.as_array().unwrap().len(), 2);
+        for stray in strays.as_array().unwrap() {
+            let dump = program::run(&["log", "dump", stray["directory"].as_str().unwrap(), "--records"]);
+            assert!(dump.stdout.contains(&last), "{}{}", dump.stdout, dump.stderr);
+            operator.run(&format!("topic delete --id={} --yes", stray["topic_id"].as_str().unwrap()));
         }
     });
 }

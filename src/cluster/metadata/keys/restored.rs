@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{AclsValue, ConfigValue, Key, Record};
 use crate::security::authorizer::AclEntry;
-use crate::types::Millis;
+use crate::types::{RestoreId, Millis};
 
 /// Names a state of the metadata. A revision alone does not: after a restore, etcd uses revisions again.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -20,8 +20,8 @@ pub struct Position {
 
 impl Position {
     /// Names the last restore before this state.
-    pub const fn restore(self) -> (u32, i64) {
-        (self.generation, self.restored_revision)
+    pub const fn restore(self) -> RestoreId {
+        RestoreId::new(self.generation, self.restored_revision)
     }
 }
 

@@ -15,7 +15,7 @@ use crate::types::TopicName;
 /// The changes that undo the harm among `lost`, the changes of `known` that `fresh` lacks. `source` names a file with the state `known`.
 pub(in crate::metadata) fn hold(
     keys: &Keys,
-    (known, fresh): (&ClusterImage, &ClusterImage),
+    known: &ClusterImage, fresh: &ClusterImage,
     lost: &[Difference],
     source: &str,
 ) -> Vec<GuardedTxn> {
@@ -24,9 +24,9 @@ pub(in crate::metadata) fn hold(
         GuardedTxn::new(format!("safer value of {key}")).when(unchanged)
     };
     let replaced: BTreeMap<&Key, _> =
-        lost.iter().filter_map(|one| Some((&one.key, replacement((known, fresh), one)?))).collect();
+        lost.iter().filter_map(|one| Some((&one.key, replacement(known, fresh, one)?))).collect();
     let replaced = replaced.into_iter().map(|(key, value)| change(key).set(keys.bytes(key), value));
-    let held = held_values((known, fresh), lost, source).into_iter().map(|(key, value)| {
+    let held = held_values(known, fresh, lost, source).into_iter().map(|(key, value)| {
         let change = change(&key).set(keys.bytes(&key), value.encode(&key, &value.safer));
         change.put(keys.bytes(&Key::Held(Box::new(key))), Record::new(value).encode())
     });
@@ -41,7 +41,7 @@ impl HeldValue {
 }
 
 /// The value that replaces the restored one without a confirmation, because no operator could want the restored one. `Some(None)` deletes the key.
-fn replacement((known, fresh): (&ClusterImage, &ClusterImage), lost: &Difference) -> Option<Option<Vec<u8>>> {
+fn replacement(known: &ClusterImage, fresh: &ClusterImage, lost: &Difference) -> Option<Option<Vec<u8>>> {
     match (&lost.key, &lost.harm) {
         // Brokers would delete the logs of this topic. Without its key, they keep them as strays.
         (Key::TopicById(id), Some(Risk::TopicVanishes)) => fresh.topics.contains_key(id).then_some(None),
@@ -62,7 +62,7 @@ fn replacement((known, fresh): (&ClusterImage, &ClusterImage), lost: &Difference
 
 /// The restored values that wait for an operator, each with the safer one.
 fn held_values(
-    (known, fresh): (&ClusterImage, &ClusterImage),
+    known: &ClusterImage, fresh: &ClusterImage,
     lost: &[Difference],
     source: &str,
 ) -> BTreeMap<Key, HeldValue> {

@@ -254,7 +254,7 @@ mod tests {
             let defaults = [("retention.ms", "1000"), ("cleanup.policy", "delete")]
                 .map(|(key, value)| (key.into(), value.into()));
             let lost = lost_in_restore(known, &fresh, false, &defaults.into());
-            let changes = held::hold(&Keys::under(""), (known, &fresh), &lost.unwrap_or_default(), "a file");
+            let changes = held::hold(&Keys::under(""), known, &fresh, &lost.unwrap_or_default(), "a file");
             let name = |key: &[u8]| String::from_utf8(key[1..].to_vec()).unwrap();
             for operation in changes.into_iter().flat_map(|change| change.operations) {
                 etcd = match operation {

@@ -171,7 +171,7 @@ impl ImageWatcher {
             }
         }
 
-        for change in held::hold(&self.context.keys, (known, fresh), lost, &source) {
+        for change in held::hold(&self.context.keys, known, fresh, lost, &source) {
             if !matches!(self.context.connector.submit(change).await?, Outcome::Applied { .. }) {
                 return Ok(false);
             }

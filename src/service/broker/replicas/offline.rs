@@ -67,7 +67,11 @@ pub(in crate::broker) fn repair(
             } else {
                 None
             };
-            match partition.log().accept_damage(skip_to).await {
+            let recovered = async {
+                partition.set_damaged_records_aside().await?;
+                partition.log().accept_damage(skip_to).await
+            };
+            match recovered.await {
                 Ok(missing) => {
                     match missing {
                         Some(missing) if stage == Stage::LastCopy => partition.note_lost(missing),

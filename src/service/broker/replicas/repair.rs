@@ -79,6 +79,11 @@ pub(in crate::broker) async fn repair(cx: &BrokerContext, partition: &Partition,
         Ok(Stage::LastCopy | Stage::Pending) => return partition.rejoin(),
         Err(_) => return,
     }
+
+    if let Err(cause) = partition.set_damaged_records_aside().await {
+        error!(partition = %name, %cause, "damaged records cannot be set aside, trying again");
+        return tokio::time::sleep(PACE).await;
+    }
     match partition.log().cut_damage().await {
         Ok(end) => {
             info!(partition = %name, from = %damaged.from, %end, "damaged records are truncated and fetched again from the leader");

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use parking_lot::RwLockReadGuard;
 
 use super::{ActiveRole, Assigned, Partition, PartitionError, Role};
-use crate::log::{Log, RemovalReason};
+use crate::log::{Log, RemovalReason, Unusable};
 use crate::replication::follower::{self, FetchPosition};
 use crate::types::mutation::{Mutation, mutated};
 use crate::types::{LeaderEpoch, MaybeFuture, Offset};
@@ -99,6 +99,14 @@ impl Partition {
     /// The last election whose winner may have lacked acknowledged records.
     pub fn unclean_epoch(&self) -> Option<LeaderEpoch> {
         self.assigned.read().unclean_epoch
+    }
+
+    /// Keeps what the repair of a damaged log is going to cut, if this replica has missed an unclean election (rule F3).
+    pub async fn set_damaged_records_aside(&self) -> Result<(), Unusable> {
+        match self.unclean_epoch() {
+            Some(election) if self.compared_epoch() < election => self.log.copy_damaged_to_stray(election).await,
+            _ => Ok(()),
+        }
     }
 
     /// The position of a follower's next fetch. The replica must be ready for its role.

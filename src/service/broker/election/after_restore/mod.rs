@@ -25,7 +25,7 @@ use crate::metadata::image::{ClusterImage, SelectedTopics, TopicImage};
 use crate::metadata::restore::held;
 use crate::replication::election::ElectionRules;
 use crate::replication::{Partition, restored};
-use crate::types::{BrokerId, Offset, TopicId};
+use crate::types::{RestoreId, BrokerId, Offset, TopicId};
 
 /// Pause between two rounds while partitions wait for logs.
 const PACE: Duration = Duration::from_millis(500);
@@ -63,7 +63,7 @@ pub struct AfterRestore {
     pub(in crate::broker) peers: Arc<Peers>,
     restored_topics: Mutex<SelectedTopics>,
     /// The last restore after which the logs that are not assigned here were set aside.
-    pub(in crate::broker) set_aside_after: Mutex<Option<(u32, i64)>>,
+    pub(in crate::broker) set_aside_after: Mutex<Option<RestoreId>>,
 }
 
 impl AfterRestore {

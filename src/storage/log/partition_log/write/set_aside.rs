@@ -6,13 +6,14 @@ use std::sync::atomic::Ordering;
 
 use ketcd_base::warn;
 
+use crate::log::segment::listing::Listing;
 use crate::log::error::{FileError, Unusable};
 use crate::log::format::file_names::{DELETE_DIRECTORY_SUFFIX, SegmentFile, aside_directory_name};
 use crate::log::format::leader_epochs::Epochs;
 use crate::log::format::offset;
 use crate::log::log_dir::offset_checkpoints::Checkpoint;
 use crate::log::log_dir::on_disk::{write_epochs, write_topic_id};
-use crate::log::log_dir::strays::{SetAside, keep};
+use crate::log::log_dir::strays::{SetAside, extent_on_disk, keep};
 use crate::log::partition_log::Log;
 use crate::log::partition_log::recovery::open::create;
 use crate::log::partition_log::recovery::repair;
@@ -86,32 +87,77 @@ impl Log {
         self.rewrite(state, KEEP, |writer| self.restart_keeping_stray(writer, begin))
     }
 
-    /// Makes a stray of the records from `start` on, and syncs it. Returns its id.
-    fn copy_to_stray(&self, start: Offset, election: LeaderEpoch) -> io::Result<TopicId> {
+    /// Makes a stray of the first damaged segment and the later ones, if the log has no record since `election`. Call it before they are cut: the
+    /// winner may lack their intact records.
+    pub fn copy_damaged_to_stray(self: &Arc<Self>, election: LeaderEpoch) -> MaybeFuture<Result<(), Unusable>> {
+        self.submit(move |log, state| {
+            let damaged = match state {
+                WriterState::Damaged(error) => match **error {
+                    Unusable::Corrupt { segment, .. } => Some(segment),
+                    _ => None,
+                },
+                _ => log.damaged_records().map(|damaged| damaged.segment),
+            };
+            let Some(base) = damaged else { return Ok(()) };
+            log.link_to_stray(base, election).map_err(|error| log.log_dir().write_error(KEEP, error))
+        })
+    }
+
+    fn link_to_stray(&self, base: Offset, election: LeaderEpoch) -> io::Result<()> {
         let log_dir = self.log_dir();
+        let last = extent_on_disk(&log_dir.volume, &self.directory())?.leader_epoch;
+        if last >= election {
+            return Ok(());
+        }
+
+        let mut bases = Listing::read(&log_dir.volume, &self.directory())?.unwrap_or_default().bases;
+        bases.retain(|other| *other >= base.get());
+        let stray = self.topic_id().of_set_aside(last, election).of_copy_in(log_dir.directory_id);
+        self.make_stray(stray, base.max(self.log_start_offset()), |to| self.link_segments(bases, to))
+    }
+
+    /// Makes a stray of the records from `start` on. Returns its id.
+    fn copy_to_stray(&self, start: Offset, election: LeaderEpoch) -> io::Result<TopicId> {
         let last = self.epoch_of(offset(self.log_end_offset().get() - 1)).unwrap_or(LeaderEpoch(-1));
         let stray = self.topic_id().of_set_aside(last, election);
+        self.make_stray(stray, start, |to| self.copy_records(start, to))?;
+        Ok(stray)
+    }
+
+    /// Lets `fill` write the segments of a stray into a new directory, unless that stray exists, and syncs it.
+    fn make_stray(&self, stray: TopicId, start: Offset, fill: impl FnOnce(&str) -> io::Result<()>) -> io::Result<()> {
+        let log_dir = self.log_dir();
         let aside = SetAside { partition: self.partition(), topic: self.topic_id(), stray, start };
 
         if log_dir.volume.file_size(&aside.directory())?.is_none() {
             // Under this name, the next start deletes an incomplete copy.
             let unique = random::uuid().simple().to_string();
             let copy = aside_directory_name(self.partition(), &unique, DELETE_DIRECTORY_SUFFIX);
-            let copied = self.copy_records(start, &copy).and_then(|()| aside.finish(&log_dir, &copy));
+            log_dir.volume.create_directory(&copy)?;
+            let copied = fill(&copy).and_then(|()| aside.finish(&log_dir, &copy));
             copied.inspect_err(|_| log_dir.finish_deletion(copy))?;
         }
 
         // ORDER: the stray has its name on the disk before the log loses a record.
-        log_dir.volume.sync_directory("")?;
-        Ok(stray)
+        log_dir.volume.sync_directory("")
     }
 
-    /// Writes the batches from `start` on into a new directory. Only those of the first segment need space: the others are linked.
+    fn link_segments(&self, bases: impl IntoIterator<Item = i64>, to: &str) -> io::Result<()> {
+        let volume = &self.log_dir().volume;
+        for base in bases {
+            let from = SegmentFile::Log.path(&self.directory(), base);
+            let path = SegmentFile::Log.path(to, base);
+            volume.link_or_copy(&volume.root().join(from), &path)?;
+            volume.open_file(&path)?.sync()?;
+        }
+        Ok(())
+    }
+
+    /// Writes the batches from `start` on into the directory `to`. Only those of the first segment need space: the others are linked.
     fn copy_records(&self, start: Offset, to: &str) -> io::Result<()> {
         let volume = &self.log_dir().volume;
         let (cut, segments) =
             self.find_cut(start.get())?.zip(self.segments()).ok_or(io::ErrorKind::NotFound)?;
-        volume.create_directory(to)?;
 
         let bytes = cut.position as usize..cut.target.size_bytes() as usize;
         let next = segments.get(cut.at + 1).map(|next| next.base_offset());
@@ -122,12 +168,7 @@ impl Log {
             file.sync()?;
         }
 
-        for segment in segments.iter().skip(cut.at + 1) {
-            let from = SegmentFile::Log.path(&self.directory(), segment.base_offset());
-            let path = SegmentFile::Log.path(to, segment.base_offset());
-            volume.link_or_copy(&volume.root().join(from), &path)?;
-            volume.open_file(&path)?.sync()?;
-        }
+        self.link_segments(segments.iter().skip(cut.at + 1).map(|segment| segment.base_offset()), to)?;
 
         let mut epochs = Epochs::new(self.epoch_entries());
         epochs.truncate_from_end(self.log_end_offset().get());
