@@ -6,7 +6,9 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::{RestoreId, BrokerEpoch, BrokerId, LeaderEpoch, Millis, Offset, TopicId, TopicName, enumeration};
+use crate::types::{
+    BrokerEpoch, BrokerId, LeaderEpoch, Millis, Offset, RestoreId, TopicId, TopicName, enumeration,
+};
 
 /// An array of the broker's problems, each with `kind`, `count` and `text`.
 pub const PROBLEMS_ENTRY: &str = "ketcd.problems";

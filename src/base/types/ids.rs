@@ -200,7 +200,6 @@ pub fn decode_uuid(text: &str) -> Result<Uuid, InvalidUuid> {
         .ok_or_else(|| InvalidUuid { text: text.to_owned() })
 }
 
-
 /// Names a restore of the metadata by its generation and its restored revision. A later restore has a larger id. In JSON it is an array.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RestoreId(u32, i64);

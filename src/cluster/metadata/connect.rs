@@ -17,7 +17,6 @@ use super::etcd::client::Connector;
 use super::etcd::maintenance::{self, EtcdDatabase};
 use super::etcd::members::Members;
 use super::handle::{Inner, Metadata, Task};
-use super::keys::first_after_rollback;
 use super::options::MetadataOptions;
 use super::session::register::Registrar;
 use super::session::supervisor::Supervisor;
@@ -79,8 +78,6 @@ impl Metadata {
                 return Err(MetadataError::Unreachable { why, since: FIRST_IMAGE_TIMEOUT });
             }
 
-            let first_producer_id =
-                if session.is_after_restore() { first_after_rollback(context.clock.now_ms()) } else { 0 };
             let (audit, entries) = mpsc::channel(audit::WAITING_MAX);
             let audit_writer = Task { closing: CancellationToken::new(), ended: CancellationToken::new() };
             let written = audit_writer.ended.clone().drop_guard();
@@ -100,7 +97,7 @@ impl Metadata {
             });
             let metadata = Self(Arc::new(Inner {
                 context,
-                producer_ids: Arc::new(ProducerIds::new(state_file, first_producer_id)),
+                producer_ids: Arc::new(ProducerIds::new(state_file)),
                 database,
                 audit,
                 runtime,

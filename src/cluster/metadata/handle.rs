@@ -193,7 +193,7 @@ impl Metadata {
 
     /// A new producer id from the current block, without waiting; `None` if the block is used up and the next one is not fetched yet.
     pub fn try_next_producer_id(&self) -> Option<ProducerId> {
-        let (id, fetch) = self.0.producer_ids.take();
+        let (id, fetch) = self.0.producer_ids.take(self.image().position().restore());
         if let Some(fetch) = fetch {
             let (ids, context) = (Arc::clone(&self.0.producer_ids), self.0.context.clone());
             task::spawn_on(&self.0.runtime, async move {

@@ -10,24 +10,28 @@ use tokio::sync::OwnedMutexGuard;
 use super::{CurrentState, Decision};
 use crate::metadata::context::EtcdContext;
 use crate::metadata::error::MetadataError;
-use crate::metadata::keys::{Key, ProducerIdsValue, Record};
+use crate::metadata::keys::{Key, ProducerIdsValue, Record, first_after_rollback};
 use crate::metadata::state_file::StateFile;
 use crate::metadata::txn::GuardedTxn;
-use crate::types::ProducerId;
 use crate::types::mutation::{Mutation, mutated};
+use crate::types::{ProducerId, RestoreId};
 
 /// Ids in one block.
 const BLOCK: i64 = 1_000;
 
 /// The producer ids that this broker may assign.
 pub(in crate::metadata) struct ProducerIds {
-    blocks: Mutex<VecDeque<Range<i64>>>,
+    blocks: Mutex<VecDeque<Block>>,
     /// Locked while a block is fetched.
     pub fetch: Arc<tokio::sync::Mutex<()>>,
     /// Stores the end of the last block, so that an etcd restored from a backup assigns no id twice.
     state_file: StateFile,
-    /// The lowest id that this process takes from etcd.
-    first: i64,
+}
+
+struct Block {
+    ids: Range<i64>,
+    /// The next restore ends the block: it may come from an etcd that had gone back already, and so belong to another broker too.
+    restore: RestoreId,
 }
 
 /// The next block of ids, from `next`, the counter in etcd, and not below `first`. `None` if no id is left.
@@ -37,26 +41,23 @@ pub fn next_block(next: i64, first: i64) -> Option<Range<i64>> {
 }
 
 impl ProducerIds {
-    /// `first`: the lowest id to take from etcd.
-    pub fn new(state_file: StateFile, first: i64) -> Self {
-        Self { blocks: Mutex::default(), fetch: Arc::default(), state_file, first }
+    pub fn new(state_file: StateFile) -> Self {
+        Self { blocks: Mutex::default(), fetch: Arc::default(), state_file }
     }
 
     /// Takes an id without waiting. The lock is for the fetch of the next block, if one is due and not under way.
-    pub fn take(&self) -> (Option<ProducerId>, Option<OwnedMutexGuard<()>>) {
+    pub fn take(&self, restore: RestoreId) -> (Option<ProducerId>, Option<OwnedMutexGuard<()>>) {
         let id = {
             let mut blocks = self.blocks.lock();
-            while blocks.front().is_some_and(Range::is_empty) {
-                blocks.pop_front();
-            }
-            blocks.front_mut().and_then(Iterator::next).map(ProducerId)
+            blocks.retain(|block| !block.ids.is_empty() && block.restore == restore);
+            blocks.front_mut().and_then(|block| block.ids.next()).map(ProducerId)
         };
         let fetch = if self.is_low() { Arc::clone(&self.fetch).try_lock_owned().ok() } else { None };
         (id, fetch)
     }
 
     fn is_low(&self) -> bool {
-        self.blocks.lock().iter().map(|block| block.end - block.start).sum::<i64>() <= BLOCK / 2
+        self.blocks.lock().iter().map(|block| block.ids.end - block.ids.start).sum::<i64>() <= BLOCK / 2
     }
 
     /// Fetches a block, unless another call has just done so.
@@ -68,10 +69,14 @@ impl ProducerIds {
         if !self.is_low() {
             return Ok(());
         }
-        let first = self.first.max(self.state_file.state().producer_ids_end);
-        let block = take_block(context, first).await?;
-        let end = block.end;
-        self.blocks.lock().push_back(block);
+
+        let restore = context.cell.image().position().restore();
+        let lowest =
+            if context.session.is_after_restore() { first_after_rollback(context.clock.now_ms()) } else { 0 };
+        let ids = take_block(context, lowest.max(self.state_file.state().producer_ids_end)).await?;
+
+        let end = ids.end;
+        self.blocks.lock().push_back(Block { ids, restore });
         self.state_file
             .update_soon(move |state| state.producer_ids_end = state.producer_ids_end.max(end))
             .await;
@@ -100,22 +105,32 @@ async fn take_block(context: &EtcdContext, first: i64) -> Result<Range<i64>, Met
 mod tests {
     use super::*;
 
+    const RESTORE: RestoreId = RestoreId::new(0, 0);
+
+    #[test]
+    fn block_from_before_a_restore_is_not_used() {
+        let directory = support::directory();
+        let ids = ProducerIds::new(StateFile::open(directory.path()).unwrap());
+        ids.blocks.lock().push_back(Block { ids: 0..BLOCK, restore: RESTORE });
+        assert!(matches!(ids.take(RestoreId::new(1, 5)), (None, Some(_))));
+    }
+
     #[test]
     fn ids_are_sequential_and_the_next_block_is_fetched_once_at_half() {
         let directory = support::directory();
-        let ids = ProducerIds::new(StateFile::open(directory.path()).unwrap(), 0);
-        let (none, fetch) = ids.take();
+        let ids = ProducerIds::new(StateFile::open(directory.path()).unwrap());
+        let (none, fetch) = ids.take(RESTORE);
         assert!(none.is_none() && fetch.is_some());
-        assert!(matches!(ids.take(), (None, None)));
-        ids.blocks.lock().push_back(2_000..3_000);
+        assert!(matches!(ids.take(RESTORE), (None, None)));
+        ids.blocks.lock().push_back(Block { ids: 2_000..3_000, restore: RESTORE });
         drop(fetch);
         for n in 2_000..2_499 {
-            let (id, fetch) = ids.take();
+            let (id, fetch) = ids.take(RESTORE);
             assert_eq!((id, fetch.is_some()), (Some(ProducerId(n)), false));
         }
-        assert!(ids.take().1.is_some());
-        ids.blocks.lock().push_back(7_000..8_000);
-        let rest: Vec<i64> = std::iter::from_fn(|| ids.take().0).map(ProducerId::get).collect();
+        assert!(ids.take(RESTORE).1.is_some());
+        ids.blocks.lock().push_back(Block { ids: 7_000..8_000, restore: RESTORE });
+        let rest: Vec<i64> = std::iter::from_fn(|| ids.take(RESTORE).0).map(ProducerId::get).collect();
         assert_eq!(rest, (2_500..3_000).chain(7_000..8_000).collect::<Vec<_>>());
     }
 }

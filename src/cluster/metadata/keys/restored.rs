@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{AclsValue, ConfigValue, Key, Record};
 use crate::security::authorizer::AclEntry;
-use crate::types::{RestoreId, Millis};
+use crate::types::{Millis, RestoreId};
 
 /// Names a state of the metadata. A revision alone does not: after a restore, etcd uses revisions again.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -15,7 +15,8 @@ use crate::types::TopicName;
 /// The changes that undo the harm among `lost`, the changes of `known` that `fresh` lacks. `source` names a file with the state `known`.
 pub(in crate::metadata) fn hold(
     keys: &Keys,
-    known: &ClusterImage, fresh: &ClusterImage,
+    known: &ClusterImage,
+    fresh: &ClusterImage,
     lost: &[Difference],
     source: &str,
 ) -> Vec<GuardedTxn> {
@@ -62,7 +63,8 @@ fn replacement(known: &ClusterImage, fresh: &ClusterImage, lost: &Difference) ->
 
 /// The restored values that wait for an operator, each with the safer one.
 fn held_values(
-    known: &ClusterImage, fresh: &ClusterImage,
+    known: &ClusterImage,
+    fresh: &ClusterImage,
     lost: &[Difference],
     source: &str,
 ) -> BTreeMap<Key, HeldValue> {

@@ -104,7 +104,9 @@ impl Partition {
     /// Keeps what the repair of a damaged log is going to cut, if this replica has missed an unclean election (rule F3).
     pub async fn set_damaged_records_aside(&self) -> Result<(), Unusable> {
         match self.unclean_epoch() {
-            Some(election) if self.compared_epoch() < election => self.log.copy_damaged_to_stray(election).await,
+            Some(election) if self.compared_epoch() < election => {
+                self.log.copy_damaged_to_stray(election).await
+            }
             _ => Ok(()),
         }
     }

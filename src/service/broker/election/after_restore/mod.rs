@@ -25,7 +25,7 @@ use crate::metadata::image::{ClusterImage, SelectedTopics, TopicImage};
 use crate::metadata::restore::held;
 use crate::replication::election::ElectionRules;
 use crate::replication::{Partition, restored};
-use crate::types::{RestoreId, BrokerId, Offset, TopicId};
+use crate::types::{BrokerId, Offset, RestoreId, TopicId};
 
 /// Pause between two rounds while partitions wait for logs.
 const PACE: Duration = Duration::from_millis(500);

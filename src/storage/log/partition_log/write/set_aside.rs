@@ -6,7 +6,6 @@ use std::sync::atomic::Ordering;
 
 use ketcd_base::warn;
 
-use crate::log::segment::listing::Listing;
 use crate::log::error::{FileError, Unusable};
 use crate::log::format::file_names::{DELETE_DIRECTORY_SUFFIX, SegmentFile, aside_directory_name};
 use crate::log::format::leader_epochs::Epochs;
@@ -21,6 +20,7 @@ use crate::log::partition_log::writer::Writer;
 use crate::log::partition_log::writer_queue::WriterState;
 use crate::log::producers::transactions::OngoingTransactions;
 use crate::log::removal_reason::RemovalReason;
+use crate::log::segment::listing::Listing;
 use crate::log::segment::scan::map_segment;
 use crate::types::{LeaderEpoch, MaybeFuture, Offset, TopicId, random};
 
@@ -89,7 +89,10 @@ impl Log {
 
     /// Makes a stray of the first damaged segment and the later ones, if the log has no record since `election`. Call it before they are cut: the
     /// winner may lack their intact records.
-    pub fn copy_damaged_to_stray(self: &Arc<Self>, election: LeaderEpoch) -> MaybeFuture<Result<(), Unusable>> {
+    pub fn copy_damaged_to_stray(
+        self: &Arc<Self>,
+        election: LeaderEpoch,
+    ) -> MaybeFuture<Result<(), Unusable>> {
         self.submit(move |log, state| {
             let damaged = match state {
                 WriterState::Damaged(error) => match **error {
@@ -125,7 +128,12 @@ impl Log {
     }
 
     /// Lets `fill` write the segments of a stray into a new directory, unless that stray exists, and syncs it.
-    fn make_stray(&self, stray: TopicId, start: Offset, fill: impl FnOnce(&str) -> io::Result<()>) -> io::Result<()> {
+    fn make_stray(
+        &self,
+        stray: TopicId,
+        start: Offset,
+        fill: impl FnOnce(&str) -> io::Result<()>,
+    ) -> io::Result<()> {
         let log_dir = self.log_dir();
         let aside = SetAside { partition: self.partition(), topic: self.topic_id(), stray, start };
 
