@@ -137,7 +137,7 @@ pub enum MetadataError {
         now: i64,
     },
     /// etcd lacks a change that this node has seen, though its revision is not lower.
-    #[error("etcd {lost}: it was restored from a backup; {}", RESTORE_HINT)]
+    #[error("etcd {lost}: it was restored from a backup, or keys were deleted; {}", RESTORE_HINT)]
     ChangeRolledBack {
         /// What it has instead, and what this node has seen.
         lost: String,

@@ -45,6 +45,50 @@ fn complete_log_that_returns_after_an_unclean_election_is_set_aside() {
 }
 
 #[test]
+fn records_at_offsets_that_the_new_leader_has_removed_are_set_aside() {
+    // The old log ends after the leader's start, there, or before it.
+    for beyond in [-1, 0, 1] {
+        run(async |operator| {
+            operator.run("topic create single -c retention.ms=-1 -c min.insync.replicas=1");
+            operator.records.topics().entry("single".to_owned()).or_default();
+            let values = operator.elect_stale_replica("single").await;
+
+            for _ in 0..values.len() + 2 {
+                operator.records.write_to(&operator.cluster.answering(), "single", 0).await;
+            }
+            operator.records.topics().get_mut("single").unwrap().give_up();
+            let start = values.len() as i64 + beyond;
+            operator.run(&format!("topic trim single --partition 0 --before {start} --yes"));
+
+            operator.start_others().await;
+            operator.check_kept("single", &values).await;
+        });
+    }
+}
+
+#[test]
+fn records_that_the_disk_of_a_reelected_leader_has_lost_unnoticed_are_set_aside() {
+    run(async |operator| {
+        let leader = operator.cluster.view(AGING).await.partitions[&0].leader;
+        operator.kill(&operator.cluster.ids()).await;
+        let values = operator.records.topics().get_mut(AGING).unwrap().take_values();
+
+        // No checkpoint knows of the records yet.
+        for id in operator.cluster.ids() {
+            for file in ["replication-offset-checkpoint", "recovery-point-offset-checkpoint"] {
+                std::fs::write(operator.cluster.data_of(id).join(file), "0\n0\n").unwrap();
+            }
+        }
+        operator.shorten_last_segment(leader, &format!("{AGING}-0"));
+        operator.cluster.restart(leader).await;
+        operator.cluster.until(AGING, "it leads again", |view| view.partitions[&0].leader == leader).await;
+
+        operator.start_others().await;
+        operator.check_kept(AGING, &values).await;
+    });
+}
+
+#[test]
 fn damaged_log_that_returns_after_an_unclean_election_keeps_its_intact_records() {
     run(async |operator| {
         operator.run("topic create single -c retention.ms=-1");
@@ -249,8 +293,7 @@ fn settings_whose_key_is_deleted_hold_until_an_operator_decides() {
             assert!(!operator.has_held_values());
 
             operator.stop(&stopped);
-            let key = format!("{}config/topics/{topic}", harness::cluster::PREFIX);
-            assert_eq!(operator.cluster.etcd.client().await.delete(key, None).await.unwrap().deleted(), 1);
+            operator.delete_keys(&format!("config/topics/{topic}")).await;
             operator.start_others().await;
 
             eventually_blocking("health names the key", || {
@@ -263,12 +306,54 @@ fn settings_whose_key_is_deleted_hold_until_an_operator_decides() {
 }
 
 #[test]
+fn etcd_that_lacks_some_keys_of_a_topic_is_refused() {
+    for keys in ["partitions/", "topics/name/", "topics/id/"] {
+        run(async |operator| {
+            operator.run(&format!("topic reassign {AGING} 0=1,2 1=3,4 --wait"));
+            operator.until_copy_is_current();
+            operator.delete_keys(keys).await;
+            operator.cluster.at(1).wait_for_line(0, REFUSALS[1]);
+
+            operator.confirm(&format!("meta restore {} --replace", operator.cluster.data_of(1).display()));
+            operator.until_restored(None).await;
+        });
+    }
+}
+
+#[test]
+fn broker_that_has_missed_a_deletion_and_its_undoing_sees_no_rollback() {
+    run(async |operator| {
+        operator.run("topic create single -r 1 -c retention.ms=-1");
+        for broker in [1, 2] {
+            operator.run(&format!("topic reassign single 0={broker} --wait"));
+        }
+        operator.stop(&[4]);
+        operator.run("topic delete single --yes");
+        operator.run("topic undelete single");
+
+        operator.start_others().await;
+        assert_eq!(operator.refusals(), 0);
+        assert!(!operator.has_held_values());
+    });
+}
+
+#[test]
+fn topic_whose_keys_are_deleted_is_not_auto_created() {
+    run(async |operator| {
+        operator.delete_keys("topics/").await;
+        for broker in operator.cluster.bootstraps() {
+            eventually_blocking("the topics vanish", || {
+                !program::run(&["topic", "list", "-b", &broker]).ok().contains(AGING)
+            });
+        }
+        operator.request_vanished_topics().await;
+    });
+}
+
+#[test]
 fn restore_of_deleted_keys_changes_no_setting() {
     run(async |operator| {
-        let copy = format!("meta restore {} --replace", operator.cluster.data_of(1).display());
-        eventually_blocking("a copy has the topics", || {
-            operator.attempt(&copy).stderr.contains("has the same topics")
-        });
+        operator.until_copy_is_current();
         operator.restore(under_running_brokers(RestoreMethod::DeletedKeys)).await;
         assert!(operator.run(&format!("topic describe {COMPACTED} -o json")).contains(r#""compact""#));
     });

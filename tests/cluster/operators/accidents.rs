@@ -78,7 +78,7 @@ impl Operator {
         self.start_others().await;
     }
 
-    fn shorten_last_segment(&mut self, broker: i32, partition: &str) {
+    pub(super) fn shorten_last_segment(&mut self, broker: i32, partition: &str) {
         let files = std::fs::read_dir(self.cluster.data_of(broker).join(partition))
             .unwrap()
             .map(|file| file.unwrap().path());
@@ -95,7 +95,10 @@ impl Operator {
     async fn topic_with_three_replicas(&mut self) -> String {
         let mut topics = Vec::new();
         for topic in self.records.names(false) {
-            if self.cluster.view(&topic).await.partitions.values().all(|it| it.replicas.len() == 3) {
+            let keeps_records = !self.records.topics()[&topic].is_short;
+            if keeps_records
+                && self.cluster.view(&topic).await.partitions.values().all(|it| it.replicas.len() == 3)
+            {
                 topics.push(topic);
             }
         }

@@ -134,8 +134,7 @@ impl Operator {
                 self.restore_into_empty_etcd(path);
             }
             RestoreMethod::DeletedKeys => {
-                let all = DeleteOptions::new().with_prefix();
-                self.cluster.etcd.client().await.delete(harness::cluster::PREFIX, Some(all)).await.unwrap();
+                self.delete_keys("").await;
                 self.restore_into_empty_etcd(None);
             }
             RestoreMethod::Volume { path, catches_up } => self.restore_volume(&path, catches_up).await,
@@ -156,6 +155,21 @@ impl Operator {
             }
         }
         self.until_restored(is_snapshot.then_some(refusals)).await;
+    }
+
+    /// Deletes the keys of the cluster that begin with `prefix`.
+    pub(super) async fn delete_keys(&self, prefix: &str) {
+        let prefix = format!("{}{prefix}", harness::cluster::PREFIX);
+        let mut etcd = self.cluster.etcd.client().await;
+        assert!(etcd.delete(prefix, Some(DeleteOptions::new().with_prefix())).await.unwrap().deleted() > 0);
+    }
+
+    /// Waits until the copy of broker 1 has the topics and settings of etcd.
+    pub(super) fn until_copy_is_current(&self) {
+        let compare = format!("meta restore {} --replace", self.cluster.data_of(1).display());
+        eventually_blocking("the copy is current", || {
+            self.attempt(&compare).stderr.contains("has the same topics")
+        });
     }
 
     /// Without a backup, it takes the copies of the brokers.

@@ -23,8 +23,17 @@ pub(super) struct Agreement {
     earlier_median: Millis,
     later_median: Millis,
     jump: Option<Jump>,
-    /// The accepted time is still that of the last run.
-    is_resuming: bool,
+    origin: Origin,
+}
+
+/// Where the accepted time comes from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    /// This broker's clock at its first start. It gives way to the first median of three.
+    OwnClock,
+    /// It gives way to a median that lies near, as soon as there is a second clock, or none can come.
+    LastRun,
+    Median,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -40,13 +49,13 @@ pub const fn are_equal(one: Millis, other: Millis) -> bool {
 
 impl Agreement {
     pub const fn new(own: Millis) -> Self {
-        Self { accepted: own, earlier_median: own, later_median: own, jump: None, is_resuming: false }
+        Self { accepted: own, earlier_median: own, later_median: own, jump: None, origin: Origin::OwnClock }
     }
 
     /// Continues with the time of the last run.
     pub const fn resume(&mut self, last: Millis) {
         self.accepted = last;
-        self.is_resuming = true;
+        self.origin = Origin::LastRun;
     }
 
     /// Applies the clocks of all brokers that are known at `now`. `is_only_broker`: the cluster has no other clock.
@@ -57,9 +66,7 @@ impl Agreement {
         self.later_median = clocks.get(clocks.len() / 2).copied().unwrap_or(median);
 
         let jump = self.jump_to(median, now);
-        let ends_pause = (is_only_broker || clocks.len() > 1) && std::mem::take(&mut self.is_resuming);
-        let is_short_pause = ends_pause && median.abs_diff(self.accepted) <= PAUSE_MAX_MS.unsigned_abs();
-        if is_short_pause || are_equal(median, self.accepted) {
+        if self.settles(median, clocks.len(), is_only_broker) || are_equal(median, self.accepted) {
             self.accepted = median;
             self.jump = None;
         } else if now >= jump.since + JUMP_COUNTS_AFTER {
@@ -68,6 +75,19 @@ impl Agreement {
         } else {
             self.jump = Some(jump);
         }
+    }
+
+    /// Whether `median` replaces the time with which this run has begun. That is decided once.
+    fn settles(&mut self, median: Millis, clocks: usize, is_only_broker: bool) -> bool {
+        let replaces = match self.origin {
+            Origin::OwnClock if clocks >= 3 => true,
+            Origin::LastRun if clocks >= 2 || is_only_broker => {
+                median.abs_diff(self.accepted) <= PAUSE_MAX_MS.unsigned_abs()
+            }
+            _ => return false,
+        };
+        self.origin = Origin::Median;
+        replaces
     }
 
     /// A further jump in the same direction does not begin the wait again, so expiry goes on with a clock that keeps jumping.
@@ -113,6 +133,12 @@ mod tests {
         for wrong in [30, -30] {
             assert_eq!(days_after(&[(0, &[wrong, 0, 0]), (60, &[wrong, 0, 0])]), [0, 0]);
         }
+    }
+
+    #[test]
+    fn new_broker_takes_the_first_median_of_three_and_no_later_jump() {
+        assert_eq!(days_after(&[(0, &[0]), (1, &[0, -30, -30])]), [-30, -30]);
+        assert_eq!(days_after(&[(0, &[0, 0, 0]), (1, &[0, 30, 30])]), [0, 30]);
     }
 
     #[test]

@@ -28,7 +28,7 @@ pub struct Difference {
 }
 
 impl Difference {
-    fn new(key: Key, what: String, harm: Option<Risk>) -> Self {
+    pub(in crate::metadata) fn new(key: Key, what: String, harm: Option<Risk>) -> Self {
         Self { cause: key.clone(), key, what, harm }
     }
 }

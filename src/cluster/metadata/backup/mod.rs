@@ -302,7 +302,7 @@ impl Backup {
         above
     }
 
-    /// Whether `image` lacks a key with the settings of all brokers, or of one of its topics.
+    /// Whether `image` lacks a key with the settings of brokers, or of one of its topics.
     pub(super) fn has_settings_missing_in(&self, image: &ClusterImage) -> bool {
         let keys = relative();
         let configs = self.entries.keys().filter(|name| name.starts_with("config/"));

@@ -63,7 +63,7 @@ fn controller_change_requires_its_candidate_key() {
 }
 
 #[test]
-fn empty_configuration_keeps_the_key_of_a_topic_and_deletes_that_of_a_broker() {
+fn empty_configuration_keeps_the_key_of_a_topic_and_deletes_that_of_a_user() {
     let before = ConfigValue { entries: [("a".to_owned(), "b".to_owned())].into() };
     let emptied = |entity| {
         let change = |_: &ConfigValue| Ok::<_, ()>(ConfigValue { entries: [].into() });
@@ -72,5 +72,5 @@ fn empty_configuration_keeps_the_key_of_a_topic_and_deletes_that_of_a_broker() {
             .unwrap()
     };
     assert_eq!(emptied(ConfigEntity::Topic(TopicName::new("t").unwrap())), "put /k/config/topics/t lease 0");
-    assert_eq!(emptied(ConfigEntity::Broker(BrokerId(1))), "delete /k/config/brokers/1 .. ");
+    assert_eq!(emptied(ConfigEntity::User("u".into())), "delete /k/config/users/u .. ");
 }

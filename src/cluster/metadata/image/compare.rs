@@ -15,8 +15,12 @@ pub fn older_record(known: &ClusterImage, fresh: &ClusterImage) -> Option<Metada
     fresh.topics.values().filter(|topic| !topic.deleting).find_map(|topic| {
         let before = known.topics.get(&topic.id).filter(|before| !Arc::ptr_eq(before, topic))?;
         let is_older = |(index, (seen, now)): &(i32, (&Arc<PartitionImage>, &Arc<PartitionImage>))| {
+            // An undeleted topic begins without records, in a higher epoch.
+            let is_undeleted =
+                topic.mod_revision > before.mod_revision && now.leader_epoch > seen.leader_epoch;
             // An unreadable record has no leader epoch.
             (now.leader_epoch < seen.leader_epoch || now.partition_epoch < seen.partition_epoch)
+                && !is_undeleted
                 && !fresh.unreadable.contains(&Key::Partition(topic.id, *index))
         };
         let (index, (seen, now)) =

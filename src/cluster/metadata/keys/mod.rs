@@ -23,7 +23,8 @@ pub use restored::{HeldValue, Position, Setting, UNFINISHED, first_after_rollbac
 pub use values::{
     AclsValue, AssignmentEpochs, AuditValue, AutoIdValue, BrokerImage, BrokerLastValue, BrokerMetaValue,
     CandidateValue, ClusterValue, ConfigEntity, ConfigValue, Endpoint, Levels, OriginalAssignment,
-    PartitionImage, ProducerIdsValue, ReplicaEntry, Substitute, TopicNameValue, TopicValue, UndeleteInfo,
+    PartitionImage, ProducerIdsValue, Reelected, ReplicaEntry, Substitute, TopicNameValue, TopicValue,
+    UndeleteInfo,
 };
 
 /// A decoded key of the cluster.
@@ -68,7 +69,10 @@ pub enum Key {
 impl Key {
     /// Whether the key stays after its last setting was removed. So its absence shows a mistake, and does not mean the defaults.
     pub const fn stays_when_empty(&self) -> bool {
-        matches!(self, Self::Config(ConfigEntity::Topic(_) | ConfigEntity::ClusterDefault))
+        matches!(
+            self,
+            Self::Config(ConfigEntity::Topic(_) | ConfigEntity::Broker(_) | ConfigEntity::ClusterDefault)
+        )
     }
 
     /// Whether a restore keeps the newer value: that of the owners of an object that `ketcd apply` manages, or of a tier's generation.

@@ -2,21 +2,22 @@
 
 use std::collections::BTreeSet;
 
-use imbl::ordmap::DiffItem;
-
+use super::deleted_keys;
 use super::history::contradiction;
 use super::last_write::InHistory;
+use crate::metadata::backup::difference::Difference;
 use crate::metadata::error::MetadataError;
 use crate::metadata::image::ClusterImage;
-use crate::metadata::keys::{ConfigEntity, Key, UNFINISHED};
+use crate::metadata::keys::{Key, UNFINISHED};
+use crate::types::TopicId;
 use crate::types::mutation::{Mutation, mutated};
 
 /// How the metadata in etcd relates to what a broker has seen.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Continuity {
     Continues,
-    /// Another program has deleted these keys with settings. The broker holds the safer values (rule E16).
-    LacksSettings(BTreeSet<Key>),
+    /// Another program has deleted settings or whole topics. The broker holds the settings and the names (rule E16).
+    LacksKeys(Vec<Difference>),
     /// It comes from a snapshot that lacks nothing. The broker marks it as restored.
     Restored,
     /// It is older, and `etcd.accept.rollback` is set. The broker begins a new generation.
@@ -34,6 +35,8 @@ pub struct Evidence {
     pub last_write: InHistory,
     /// An earlier refusal that still stands. That of a rollback also outlasts a restart.
     pub refusal: Option<MetadataError>,
+    /// The watch has shown that keys of these topics were deleted while the topics were in use.
+    pub with_deleted_keys: BTreeSet<TopicId>,
     pub accepts_rollback: bool,
 }
 
@@ -51,10 +54,11 @@ pub fn classify(known: &ClusterImage, fresh: &ClusterImage, evidence: &Evidence)
             Continuity::Refused(error)
         }
         _ if evidence.snapshot_end.is_some() => Continuity::Restored,
-        _ => match deleted_settings(known, fresh) {
-            keys if keys.is_empty() => Continuity::Continues,
-            keys => Continuity::LacksSettings(keys),
-        },
+        _ => {
+            let mut lost = deleted_keys::settings(known, fresh);
+            lost.extend(deleted_keys::topics(known, fresh, &evidence.with_deleted_keys));
+            if lost.is_empty() { Continuity::Continues } else { Continuity::LacksKeys(lost) }
+        }
     }
 }
 
@@ -65,36 +69,13 @@ pub fn is_in_doubt(known: &ClusterImage, next: &ClusterImage) -> bool {
         known.revision_of(&Key::Cluster).is_some() && next.revision_of(&Key::Cluster).is_none();
     has_lost_cluster
         || next.position().restore() != known.position().restore()
-        || !deleted_settings(known, next).is_empty()
-}
-
-/// The keys with settings that `fresh` lacks, although no broker can have deleted them. Linear in the changes.
-fn deleted_settings(known: &ClusterImage, fresh: &ClusterImage) -> BTreeSet<Key> {
-    let has_earlier_version =
-        known.brokers.values().chain(fresh.brokers.values()).any(|live| !live.keeps_empty_keys);
-    if has_earlier_version
-        || known.cluster_id != fresh.cluster_id
-        || known.position().restore() != fresh.position().restore()
-    {
-        return BTreeSet::new();
-    }
-
-    // The key goes with the deletion of its topic, which may have been undone since.
-    let has_same_owner = |entity: &ConfigEntity| match entity {
-        ConfigEntity::Topic(name) => fresh
-            .topic(name.as_str())
-            .is_some_and(|topic| known.revision_of(&Key::TopicById(topic.id)) == Some(topic.mod_revision)),
-        _ => true,
-    };
-    let removed = known.configs.diff(&fresh.configs).filter_map(|change| match change {
-        DiffItem::Remove(entity, _) if has_same_owner(entity) => Some(Key::Config(entity.clone())),
-        _ => None,
-    });
-    removed.filter(|key| key.stays_when_empty() && fresh.revision_of(key).is_none()).collect()
+        || !deleted_keys::settings(known, next).is_empty()
 }
 
 fn objection(known: &ClusterImage, fresh: &ClusterImage, evidence: &Evidence) -> Option<MetadataError> {
-    contradiction(known, fresh, evidence.snapshot_end).or_else(|| match evidence.last_write {
+    let contradiction = contradiction(known, fresh, evidence.snapshot_end)
+        .or_else(|| deleted_keys::half_of_topic(known, fresh));
+    contradiction.or_else(|| match evidence.last_write {
         InHistory::Found => None,
         // For a snapshot, the comparison has shown that the missing writes do not matter.
         InHistory::Missing { revision } if evidence.snapshot_end.is_none() => {
@@ -116,7 +97,13 @@ mod tests {
     }
 
     const fn with(last_write: InHistory) -> Evidence {
-        Evidence { snapshot_end: None, last_write, refusal: None, accepts_rollback: false }
+        Evidence {
+            snapshot_end: None,
+            last_write,
+            refusal: None,
+            with_deleted_keys: BTreeSet::new(),
+            accepts_rollback: false,
+        }
     }
 
     fn after_refusal(last_write: InHistory) -> Evidence {

@@ -4,6 +4,7 @@
 //! for all kinds of keys alike. Each restore notes in the cluster's record up to which revision the new metadata continues the old
 //! ([`ClusterValue::history`]), so a broker that starts much later can still tell.
 
+use super::deleted_keys::missing_halves;
 use crate::metadata::backup::Backup;
 use crate::metadata::backup::difference::{self, Difference, TopicDefaults};
 use crate::metadata::error::MetadataError;
@@ -93,8 +94,9 @@ pub fn lost_in_restore(
 /// As much of a broker's copy as [`contradiction`] and [`Fork`] need. Without a restore that is little, also with many topics.
 pub fn to_compare(copy: Backup, fresh: &ClusterImage, was_restored: bool) -> ClusterImage {
     let has_forked = was_restored || copy.position().restore() != fresh.position().restore();
+    let lacks_keys = copy.has_settings_missing_in(fresh) || missing_halves(fresh).next().is_some();
     // If safer values are held, the image is also written to a file from which an operator can restore all keys.
-    if has_forked || copy.has_settings_missing_in(fresh) { copy.image() } else { copy.image_above(fresh) }
+    if has_forked || lacks_keys { copy.image() } else { copy.image_above(fresh) }
 }
 
 /// What shows that `fresh` does not follow from `known`, although no operator has decided so: another etcd, or one that was restored from a

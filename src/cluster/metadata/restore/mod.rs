@@ -3,6 +3,7 @@
 //! Read first: `continuity`, which decides.
 
 pub(super) mod continuity;
+mod deleted_keys;
 pub(super) mod detection;
 pub mod held;
 pub(super) mod history;

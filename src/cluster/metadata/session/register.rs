@@ -234,8 +234,13 @@ impl Registrar {
         }
 
         let snapshot_end = was_restored.then_some(signs.snapshot_end);
-        let evidence =
-            Evidence { snapshot_end, last_write, refusal, accepts_rollback: self.options.accept_rollback };
+        let evidence = Evidence {
+            snapshot_end,
+            last_write,
+            refusal,
+            with_deleted_keys: [].into(),
+            accepts_rollback: self.options.accept_rollback,
+        };
         let next = match classify(&known, &fresh, &evidence) {
             Continuity::Refused(error) => return Err(error),
             Continuity::Accepted => {
@@ -244,7 +249,7 @@ impl Registrar {
             // An outdated ISR could elect this broker, in an epoch that the others have used already.
             _ if is_refused && !self.options.accept_rollback => return Err(MetadataError::RefusedByOther),
             Continuity::Continues
-            | Continuity::LacksSettings(_)
+            | Continuity::LacksKeys(_)
             | Continuity::Restored
             | Continuity::Replaced => signs.next(cluster),
         };

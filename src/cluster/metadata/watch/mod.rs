@@ -43,7 +43,7 @@ use super::restore::last_write::LastWrite;
 use super::restore::{continuity, history};
 use super::state_file::StateFile;
 use crate::types::mutation::{Mutation, mutated};
-use crate::types::task;
+use crate::types::{TopicId, task};
 
 /// Time between two attempts to reach etcd.
 const RETRY: Duration = Duration::from_millis(300);
@@ -68,6 +68,8 @@ pub(super) struct ImageWatcher {
     suspicions: u32,
     /// Number of failed watches and full reads since a watch last caught up with etcd.
     failures: u32,
+    /// The topics with an [`Anomaly::KeyOfTopicDeleted`], until the next full read is published.
+    with_deleted_keys: BTreeSet<TopicId>,
     /// Errors that were already logged.
     logged: BTreeSet<String>,
     /// When all keys were last read.
@@ -91,6 +93,7 @@ impl ImageWatcher {
             options,
             suspicions: 0,
             failures: 0,
+            with_deleted_keys: BTreeSet::new(),
             logged: BTreeSet::new(),
             last_read: tokio::time::Instant::now(),
             raft_lead: None,
@@ -184,6 +187,7 @@ impl ImageWatcher {
                 self.context.session.accept();
             }
             self.suspicions = 0;
+            self.with_deleted_keys.clear();
             *self.revisions.lock() = revisions;
             self.last_read = tokio::time::Instant::now();
             self.raft_lead = lead.map(|lead| lead.at_least);
@@ -391,6 +395,10 @@ impl ImageWatcher {
         }
 
         self.report(anomalies);
+        if !self.with_deleted_keys.is_empty() {
+            return false;
+        }
+
         self.state_file
             .note(&image, |state| LastWrite::note(&mut state.last_write, &self.context.keys, events));
         self.publish(Arc::new(image));
@@ -422,6 +430,7 @@ impl ImageWatcher {
                     self.revisions.lock().take(&self.context.keys.bytes(&Key::Partition(topic, partition)));
                     debug!(%topic, partition, "older partition state ignored");
                 }
+                Anomaly::KeyOfTopicDeleted(topic) => self.with_deleted_keys.extend([topic]),
                 Anomaly::UnknownKey(error) => self.unreadable(&error.to_string()),
                 Anomaly::UnreadableValue { key, mod_revision, error } => {
                     self.unreadable(&format!("{key} at revision {mod_revision}: {error}"));

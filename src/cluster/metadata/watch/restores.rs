@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ketcd_base::warn;
 
 use super::ImageWatcher;
-use crate::metadata::backup::difference::{self, Difference};
+use crate::metadata::backup::difference::Difference;
 use crate::metadata::backup::{Backup, FILE_NAME};
 use crate::metadata::error::MetadataError;
 use crate::metadata::etcd::call_error::CallError;
@@ -37,18 +37,13 @@ impl ImageWatcher {
             snapshot_end: self.is_restored(signs.lead, fresh.raft_lead).then_some(signs.snapshot_end),
             last_write: self.context.connector.find_write(&self.context.keys, last_write).await?,
             refusal: self.context.session.refusal().or_else(|| seen.refusal_in(fresh.restore_generation)),
+            with_deleted_keys: self.with_deleted_keys.clone(),
             accepts_rollback: self.options.accept_rollback,
         };
 
         match classify(known, fresh, &evidence) {
             Continuity::Continues => Ok(false),
-            Continuity::LacksSettings(keys) => {
-                let mut lost = difference::between(known, fresh, &self.options.topic_defaults);
-                lost.retain(|one| one.harm.is_some() && keys.contains(&one.key));
-                lost.iter_mut().for_each(|one| one.what.push_str(", because its key was deleted in etcd"));
-                self.hold(known, fresh, &lost).await?;
-                Ok(!lost.is_empty())
-            }
+            Continuity::LacksKeys(lost) => self.hold(known, fresh, &lost).await.map(|_| true),
             Continuity::Restored => {
                 // The comparison has shown that the snapshot lacks nothing of `known`.
                 let common =

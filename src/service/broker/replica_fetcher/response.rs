@@ -80,7 +80,7 @@ pub fn apply(
         error => return failed(FetchFailure::Refused(error)),
     }
     if response.diverging_epoch != EpochEndOffset::default() {
-        return diverged(partition, follows, response.diverging_epoch);
+        return diverged(partition, follows, &response);
     }
     let (Some(high_watermark), Some(log_start)) =
         (Offset::new(response.high_watermark), Offset::new(response.log_start_offset))
@@ -107,13 +107,12 @@ pub fn apply(
     })
 }
 
-/// Whether a tiered log ends where its leader's begins, with records that are not committed or not decided. The leader lacks the epochs
-/// that would show a divergence, and perhaps the marker (rule R6), so a transaction among such records could stay open.
+/// Whether a log ends where its leader's begins, so that the leader lacks the epochs that would show a divergence, and that matters. A tiered
+/// leader may also lack the marker of a transaction (rule R6), which would then stay open.
 fn has_unchecked_end(partition: &Partition, leader_start: Offset) -> bool {
     let log = partition.log();
-    log.log_end_offset() == leader_start
-        && log.last_stable_offset() < leader_start
-        && partition.tier().is_some()
+    let is_undecided = log.last_stable_offset() < leader_start && partition.tier().is_some();
+    log.log_end_offset() == leader_start && (is_undecided || missed_election(partition).is_some())
 }
 
 /// Whether `records`, which follow `end`, skip offsets at or above the high watermark. Only compaction removes offsets, and only below the
@@ -138,8 +137,9 @@ const fn failed(failure: FetchFailure) -> ResponseApplied {
 fn diverged(
     partition: &Arc<Partition>,
     follows: FollowerState,
-    diverging: EpochEndOffset,
+    response: &FetchedPartition,
 ) -> ResponseApplied {
+    let diverging = &response.diverging_epoch;
     let Some(leader_end) = Offset::new(diverging.end_offset) else {
         return failed(FetchFailure::InvalidResponse("a negative end offset of an epoch"));
     };
@@ -152,6 +152,12 @@ fn diverged(
     };
     if cut.to >= log.log_end_offset() && !ends_with_empty_epoch() {
         return failed(FetchFailure::InvalidResponse("the logs diverge only after the end of this one"));
+    }
+
+    // The leader has no epochs before its start, so the logs may diverge earlier.
+    let may_diverge_earlier = leader_end.get() <= response.log_start_offset;
+    if may_diverge_earlier && !follows.in_sync && missed_election(partition).is_some() {
+        return truncate(partition, follows, cut.to.min(log.log_start_offset()));
     }
     truncate(partition, follows, cut.to)
 }
@@ -172,7 +178,13 @@ fn truncate(partition: &Arc<Partition>, follows: FollowerState, to: Offset) -> R
     let log = Arc::clone(partition.log());
     let first = to.max(log.log_start_offset());
     let records = if first < log.log_end_offset() {
-        follower::diverged(log.epoch_of(first), first < high_watermark, epoch, partition.unclean_epoch())
+        follower::diverged(
+            log.epoch_of(first),
+            first < high_watermark,
+            epoch,
+            partition.unclean_epoch(),
+            partition.leader_since(),
+        )
     } else {
         Diverged::Uncommitted { epoch }
     };
@@ -192,6 +204,14 @@ fn truncate(partition: &Arc<Partition>, follows: FollowerState, to: Offset) -> R
 
 /// Empties the log, which then begins at `at`. A tiered one gets the state of its producers from the bucket.
 fn restart(partition: &Arc<Partition>, epoch: LeaderEpoch, at: Offset) -> ResponseApplied {
+    if let Some(election) = missed_election(partition) {
+        // No epoch shows whether the leader had the same records at these offsets (rule F3). The next response restarts the empty log.
+        let records = Diverged::MaybeAcknowledged { election };
+        return partition
+            .follow(epoch, |log| log.truncate_diverged(log.log_start_offset(), records))
+            .map(|done| done.map_err(FetchFailure::from));
+    }
+
     let reason = RemovalReason::LeaderStart { epoch, start: at };
     let Some(tier) = partition.tier() else {
         return partition
@@ -203,7 +223,6 @@ fn restart(partition: &Arc<Partition>, epoch: LeaderEpoch, at: Offset) -> Respon
         let snapshot = tier.producer_snapshot(at).await;
         // Another fetcher may have taken the partition over meanwhile.
         if partition.position() == position {
-            set_uncompared_records_aside(&partition, epoch).await?;
             partition.follow(epoch, |log| log.restart_at(at, reason)).await?;
             partition.follow(epoch, |log| log.restore_producers(at, snapshot)).await?;
         }
@@ -211,22 +230,12 @@ fn restart(partition: &Arc<Partition>, epoch: LeaderEpoch, at: Offset) -> Respon
     }))
 }
 
-/// The leader has evicted the offsets of this log, so no epoch shows whether it had the same records there (rule F3).
-async fn set_uncompared_records_aside(
-    partition: &Partition,
-    epoch: LeaderEpoch,
-) -> Result<(), PartitionError> {
+/// The unclean election since which the records of this log have not been compared with a leader's. `None` for an empty log.
+fn missed_election(partition: &Partition) -> Option<LeaderEpoch> {
     let log = partition.log();
-    let start = log.log_start_offset();
+    let election = partition.unclean_epoch()?;
     let compared_in = log.latest_epoch().max(Some(partition.compared_epoch()));
-    match partition.unclean_epoch() {
-        Some(election) if compared_in < Some(election) && start < log.log_end_offset() => {
-            partition
-                .follow(epoch, |log| log.truncate_diverged(start, Diverged::MaybeAcknowledged { election }))
-                .await
-        }
-        _ => Ok(()),
-    }
+    (compared_in < Some(election) && log.log_start_offset() < log.log_end_offset()).then_some(election)
 }
 
 /// Handles OFFSET_OUT_OF_RANGE (rule F8). A ketcd leader sends its log start offset with it, and its log end offset as high watermark.

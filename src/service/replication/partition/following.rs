@@ -101,6 +101,11 @@ impl Partition {
         self.assigned.read().unclean_epoch
     }
 
+    /// See [`crate::metadata::image::PartitionImage::leader_since`].
+    pub fn leader_since(&self) -> Option<LeaderEpoch> {
+        self.assigned.read().leader_since
+    }
+
     /// Keeps what the repair of a damaged log is going to cut, if this replica has missed an unclean election (rule F3).
     pub async fn set_damaged_records_aside(&self) -> Result<(), Unusable> {
         match self.unclean_epoch() {

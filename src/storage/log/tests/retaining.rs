@@ -154,6 +154,18 @@ fn housekeeping_applies_retention_and_removes_files_after_delay() {
     assert!(!fixture.file("00000000000000000000.log.deleted").exists());
 }
 
+#[test]
+fn active_segment_before_the_log_start_expires() {
+    let fixture = Fixture::new();
+    let log = fixture.log(TopicConfig { retention_ms: Some(1000), ..config() });
+    append_ok(&log, batch(NOW - 5000, &[b"old"]));
+    log.update_high_watermark(at(1));
+    log.raise_log_start(at(1), ANY_REASON).wait_blocking();
+
+    housekeep(&fixture, &log);
+    assert_eq!(log.size_bytes(), 0);
+}
+
 /// Rule S16.
 #[test]
 fn retention_waits_until_its_settings_are_confirmed() {

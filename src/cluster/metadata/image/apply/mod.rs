@@ -48,6 +48,8 @@ pub enum Change {
 /// An irregularity found while events were applied, for logs, metrics and tests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Anomaly {
+    /// A key of this topic was deleted while the topic was in use. No broker does that.
+    KeyOfTopicDeleted(TopicId),
     /// Events that the image already contains; ignored.
     AlreadyApplied { events: usize },
     /// A key under the prefix that is not ketcd's.
@@ -181,8 +183,14 @@ impl Builder<'_> {
     }
 
     fn change(&mut self, key: Key, mod_revision: i64, change: &Change) {
-        self.image.unreadable.remove(&key);
-        let Change::Put { value, create_revision } = change else { return self.delete(&key) };
+        let was_readable = !self.image.unreadable.remove(&key);
+        let Change::Put { value, create_revision } = change else {
+            // An operator may delete an unreadable key as a repair.
+            if was_readable && let Some(topic) = self.topic_in_use(&key) {
+                self.anomalies.push(Anomaly::KeyOfTopicDeleted(topic));
+            }
+            return self.delete(&key);
+        };
         if matches!(key, Key::Cluster | Key::BrokerMeta(_) | Key::Config(_) | Key::Acls(_)) {
             self.image.revisions.insert(key.clone(), mod_revision);
         }
@@ -192,6 +200,15 @@ impl Builder<'_> {
             self.replace_unreadable(&key);
             self.anomalies.push(Anomaly::UnreadableValue { key, mod_revision, error });
         }
+    }
+
+    fn topic_in_use(&self, key: &Key) -> Option<TopicId> {
+        let topic = match key {
+            Key::TopicById(id) | Key::Partition(id, _) => self.image.topic_by_id(*id),
+            Key::TopicByName(name) => self.image.topic_by_id(*self.image.topic_names.get(name)?),
+            _ => None,
+        };
+        Some(topic?.id)
     }
 
     /// Takes the last readable value from the image before a full read. For partitions see [`Self::put_partition`].

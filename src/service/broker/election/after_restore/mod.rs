@@ -249,8 +249,8 @@ impl AfterRestore {
         let what: Vec<&str> = held.iter().flat_map(|value| &value.what).map(String::as_str).collect();
         let text = format!(
             "the restored metadata lacks later changes, so {} of its values do not apply and safer ones are used ({}): `ketcd meta restore \
-             --accept` lists all and with --yes applies them; `ketcd meta restore FILE --replace --yes` brings the newer metadata back from \
-             {source}",
+             --accept` lists all and with --yes applies them; `ketcd meta restore FILE --replace` shows how the metadata would come back from \
+             {source}, without the changes since then",
             what.len(),
             what.iter().take(HELD_NAMED).copied().collect::<Vec<_>>().join("; "),
         );

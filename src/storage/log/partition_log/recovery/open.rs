@@ -178,6 +178,8 @@ fn recover(log: &Arc<Log>, accepts_damage: bool, has_readers: bool) -> Result<Op
         log.check_end(start)?;
     }
     let Some(mut listing) = listing else {
+        // With the last epoch of a clean stop, the empty log would refuse the leader's older records.
+        log.change_epochs(Epochs::clear);
         log.store_offset(Checkpoint::RecoveryPoint, offset(start))?;
         log.limit_checkpoints(start)?;
         return Ok(Opened { writer: create(log, start)?, segments: Vec::new() });
@@ -189,6 +191,7 @@ fn recover(log: &Arc<Log>, accepts_damage: bool, has_readers: bool) -> Result<Op
     }
     if listing.bases.is_empty() {
         forget_epochs(log)?;
+        log.change_epochs(Epochs::clear);
         log.limit_checkpoints(start)?;
         return Ok(Opened { writer: create(log, start)?, segments: Vec::new() });
     }

@@ -97,7 +97,8 @@ impl Log {
         let first = first.unwrap_or_else(|| self.first_largest_timestamp.load(Ordering::Relaxed));
         let is_too_large = config.retention_bytes.is_some_and(|most| self.size_bytes() > most);
         let is_too_old = config.retention_ms.is_some_and(|most| now.saturating_sub(first) > most);
-        let has_records = self.log_end_offset() > self.log_start_offset();
+        // The active segment may have only records before the start, for example if the leader has removed them first.
+        let has_records = self.log_end_offset() > self.log_start_offset() || self.size_bytes() > 0;
         self.is_recovered()
             && (self.has_deleted_segments()
                 || (applies_retention(&config) && has_records && (is_too_large || is_too_old)))

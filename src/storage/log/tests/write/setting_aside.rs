@@ -76,6 +76,27 @@ fn crash_at_any_step_of_a_truncation_leaves_one_complete_stray() {
 }
 
 #[test]
+fn log_whose_files_were_removed_after_a_clean_stop_takes_older_epochs_again() {
+    for keeps_folder in [true, false] {
+        let mut fixture = Fixture::new();
+        log_with(&fixture, 0..4).begin_epoch(LeaderEpoch(9));
+        fixture.close();
+        if keeps_folder {
+            std::fs::remove_file(fixture.file("00000000000000000000.log")).unwrap();
+        } else {
+            std::fs::remove_dir_all(fixture.file("")).unwrap();
+        }
+
+        fixture.open();
+        let log = fixture.log(small());
+        log.settled().wait_blocking().unwrap_err();
+        log.accept_damage(None).wait_blocking().unwrap();
+        follow(&log, 0, &[b"again"]);
+        assert_eq!(offsets(&log), [0]);
+    }
+}
+
+#[test]
 fn full_disk_keeps_the_records_in_the_log() {
     let fixture = Fixture::new();
     let log = log_with(&fixture, 0..4);
