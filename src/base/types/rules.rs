@@ -161,8 +161,8 @@
 //! - **S13** Open files and memory maps are counted: a partition that would not fit is not created.
 //! - **S14** Records leave a disk or the bucket only through one gate, for a reason whose evidence covers them.
 //! - **S15** Ages are measured by the median of the brokers' clocks, or by the earlier of two. A jump counts only when it has lasted.
-//! - **S16** Retention and compaction remove records only when etcd has just confirmed their settings, and no broker refuses that etcd. Only a
-//!   full disk goes on with the last settings.
+//! - **S16** Retention and compaction remove records only when etcd has just confirmed their settings, and no broker refuses that etcd. In an
+//!   outage, all other brokers must say that they lack etcd too, and know no later change.
 //!
 //! - **R1** Only committed records of decided transactions are copied to the bucket.
 //! - **R2** A local record is evicted only when a confirmed manifest has it.

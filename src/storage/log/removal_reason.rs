@@ -145,7 +145,7 @@ impl fmt::Display for RemovalReason {
             }
             Self::DeleteRecords { who } => write!(f, "{who} has requested it"),
             Self::LeaderStart { epoch, start } => {
-                write!(f, "the leader's log begins at {start} in epoch {epoch}")
+                write!(f, "the leader's local log begins at {start} in epoch {epoch}")
             }
             Self::Eviction { copied_end } => write!(f, "the bucket has the records before {copied_end}"),
             Self::Compaction { keys_end } => write!(f, "each key keeps its last record before {keys_end}"),

@@ -1,12 +1,14 @@
 //! Chosen histories, one for each way in which an accident could erase acknowledged records.
 
-use harness::{client, eventually_blocking, program, scenario};
+use harness::{client, eventually_blocking, pause, program, scenario};
 use kafka_protocol::messages::FindCoordinatorRequest;
 use ketcd::protocol::records::batch::BATCH_HEADER_BYTES;
 
 use super::Operator;
+use super::accidents::FAULT_LASTS;
 use super::cases::under_running_brokers;
 use super::changes::{AGING, COMPACTED};
+use super::records::Topic;
 use super::restores::{REFUSALS, Restore, RestoreMethod};
 
 /// Runs `history` on a cluster with the fixed topics, and checks the records afterwards.
@@ -151,6 +153,30 @@ fn records_that_were_set_aside_are_a_warning_until_they_expire() {
             brokers.map(|it| it.metric(r#"ketcd_log_removals_total{reason="stray_expired"}"#)).sum::<f64>()
                 >= 2.0
         );
+    });
+}
+
+#[test]
+fn retention_goes_on_without_etcd_only_if_no_broker_can_know_a_later_setting() {
+    run(async |operator| {
+        operator.run("topic create short -c retention.ms=1000");
+        operator.run("topic reassign short 0=1,2,3 --wait");
+        operator.run("config set --topic short retention.ms=2000");
+        operator.until_all_describe("short", "2000");
+        let removals = |operator: &Operator| {
+            (1..=3).map(|id| operator.cluster.brokers[&id].lines_with(0, "retention_time")).sum::<usize>()
+        };
+
+        operator.cluster.freeze(4);
+        operator.cluster.etcd.kill();
+        operator.records.topics().insert("short".to_owned(), Topic::new(true, false));
+        operator.records.write_to(&operator.cluster.answering(), "short", 0).await;
+        pause(FAULT_LASTS).await;
+        assert_eq!(removals(operator), 0);
+
+        operator.cluster.thaw(4);
+        eventually_blocking("the records expire", || removals(operator) > 0);
+        operator.cluster.etcd.restart().await;
     });
 }
 

@@ -11,8 +11,8 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use super::Operator;
 use super::records::BROKEN;
 
-/// A wrong clock stays for this long after health has named it, so that the checks of the retention see it.
-const WRONG_CLOCK_LASTS: Duration = Duration::from_millis(2_500);
+/// A fault that must remove no records stays for this long, so that the checks of the retention see it.
+pub const FAULT_LASTS: Duration = Duration::from_millis(2_500);
 
 impl Operator {
     /// Lets one random thing go wrong in a healthy cluster, and leaves it healthy.
@@ -158,7 +158,7 @@ impl Operator {
         };
         eventually_blocking("the broker warns of its clock", || warns(self));
         work(self);
-        pause(WRONG_CLOCK_LASTS).await;
+        pause(FAULT_LASTS).await;
 
         clock.set_days_ahead(0);
         eventually_blocking("the warning ends", || !warns(self));

@@ -24,6 +24,8 @@ pub(super) struct Agreement {
     later_median: Millis,
     jump: Option<Jump>,
     origin: Origin,
+    /// A broker without a last run lets nothing expire until then, unless it reads a second clock, or none can come.
+    unconfirmed_until: Option<Duration>,
 }
 
 /// Where the accepted time comes from.
@@ -48,14 +50,22 @@ pub const fn are_equal(one: Millis, other: Millis) -> bool {
 }
 
 impl Agreement {
-    pub const fn new(own: Millis) -> Self {
-        Self { accepted: own, earlier_median: own, later_median: own, jump: None, origin: Origin::OwnClock }
+    pub const fn new(own: Millis, now: Duration) -> Self {
+        Self {
+            accepted: own,
+            earlier_median: own,
+            later_median: own,
+            jump: None,
+            origin: Origin::OwnClock,
+            unconfirmed_until: Some(now.saturating_add(JUMP_COUNTS_AFTER)),
+        }
     }
 
     /// Continues with the time of the last run.
     pub const fn resume(&mut self, last: Millis) {
         self.accepted = last;
         self.origin = Origin::LastRun;
+        self.unconfirmed_until = None;
     }
 
     /// Applies the clocks of all brokers that are known at `now`. `is_only_broker`: the cluster has no other clock.
@@ -64,6 +74,7 @@ impl Agreement {
         let Some(median) = clocks.get(clocks.len().saturating_sub(1) / 2).copied() else { return };
         self.earlier_median = median;
         self.later_median = clocks.get(clocks.len() / 2).copied().unwrap_or(median);
+        self.unconfirmed_until.take_if(|until| clocks.len() > 1 || is_only_broker || now >= *until);
 
         let jump = self.jump_to(median, now);
         if self.settles(median, clocks.len(), is_only_broker) || are_equal(median, self.accepted) {
@@ -100,7 +111,7 @@ impl Agreement {
     }
 
     pub fn earliest(&self) -> Millis {
-        self.accepted.min(self.earlier_median)
+        if self.unconfirmed_until.is_some() { 0 } else { self.accepted.min(self.earlier_median) }
     }
 
     pub fn latest(&self) -> Millis {
@@ -116,11 +127,11 @@ mod tests {
 
     /// The earliest and the latest time in days, after these clocks at these minutes.
     fn days_after(steps: &[(u64, &[Millis])]) -> [Millis; 2] {
-        let mut agreement = Agreement::new(0);
+        let mut agreement = Agreement::new(0, Duration::ZERO);
         for (minute, days) in steps {
             agreement.observe(
                 days.iter().map(|days| days * DAY).collect(),
-                false,
+                days.len() == 1,
                 Duration::from_secs(minute * 60),
             );
         }
@@ -142,6 +153,20 @@ mod tests {
     }
 
     #[test]
+    fn new_broker_lets_nothing_expire_before_it_has_a_second_clock_or_has_waited() {
+        let earliest = |clocks, is_only_broker, now| {
+            let mut agreement = Agreement::new(DAY, Duration::ZERO);
+            agreement.observe(vec![DAY; clocks], is_only_broker, now);
+            agreement.earliest()
+        };
+
+        assert_eq!(earliest(1, false, Duration::ZERO), 0);
+        assert_eq!(earliest(2, false, Duration::ZERO), DAY);
+        assert_eq!(earliest(1, true, Duration::ZERO), DAY);
+        assert_eq!(earliest(1, false, JUMP_COUNTS_AFTER), DAY);
+    }
+
+    #[test]
     fn either_of_two_clocks_may_be_right() {
         assert_eq!(days_after(&[(0, &[30, 0]), (60, &[30, 0])]), [0, 30]);
         assert_eq!(days_after(&[(0, &[-30, 0]), (60, &[-30, 0])]), [-30, 0]);
@@ -159,7 +184,7 @@ mod tests {
     fn short_pause_counts_at_once_unless_a_second_clock_is_missing() {
         const PAUSE: Millis = 3_000_000;
         let earliest = |clocks: &[Millis], is_only_broker| {
-            let mut agreement = Agreement::new(clocks[0]);
+            let mut agreement = Agreement::new(clocks[0], Duration::ZERO);
             agreement.resume(0);
             agreement.observe(clocks.to_vec(), is_only_broker, Duration::ZERO);
             agreement.earliest()

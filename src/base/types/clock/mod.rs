@@ -49,8 +49,12 @@ impl Clock {
     /// The system's clocks, for a broker that calls [`Clock::compare`] every few seconds.
     pub fn of_broker() -> Self {
         let own = Self::system().own_boot_ms();
-        let agreement = Mutex::new(Agreement::new(own));
-        Self(Source::Broker(Arc::new(AgreedTime { agreement, earliest: own.into(), latest: own.into() })))
+        let agreement = Agreement::new(own, Self::system().elapsed());
+        Self(Source::Broker(Arc::new(AgreedTime {
+            agreement: Mutex::new(agreement),
+            earliest: agreement.earliest().into(),
+            latest: agreement.latest().into(),
+        })))
     }
 
     /// A clock that stays at `now_ms` until [`Clock::advance`].

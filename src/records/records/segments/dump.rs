@@ -78,6 +78,7 @@ fn print_entries<T: Serialize>(
 
 fn segment(path: &Path, with_records: bool, json: bool, out: &mut Stdout) -> Outcome {
     let mut reader = SegmentReader::open(path)?;
+    let mut outcome = Ok(());
     for placed in reader.by_ref() {
         let placed = placed.map_err(|error| Error::failure(error.to_string()))?;
         let batch = describe(&placed);
@@ -87,13 +88,14 @@ fn segment(path: &Path, with_records: bool, json: bool, out: &mut Stdout) -> Out
             text_line(sentence(&batch), out)?
         }
         if with_records {
-            print_records(&placed, json, out)?;
+            // The batches after a damaged one may be the last copy of their records.
+            outcome = outcome.and(print_records(&placed, json, out));
         }
     }
     if reader.bytes_left() > 0 && !json {
         text_line(words::bytes(reader.bytes_left()) + " preallocated", out)?;
     }
-    Ok(())
+    outcome
 }
 
 fn describe(placed: &SegmentBatch) -> Batch {

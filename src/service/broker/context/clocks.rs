@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ketcd_base::info;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
@@ -35,8 +36,15 @@ struct Reading {
 /// Compares the clocks until `stop`.
 pub async fn run(cx: Arc<BrokerContext>, stop: CancellationToken) {
     cx.compare_clocks();
+    let mut was_certain = true;
     while stop.run_until_cancelled(tokio::time::sleep(PACE)).await.is_some() {
         cx.compare_clocks();
+
+        let is_certain = are_equal(cx.clock.earliest_ms(), cx.clock.latest_ms());
+        if was_certain && !is_certain {
+            info!(jump_counts_after = ?JUMP_COUNTS_AFTER, "the time has jumped, or no second clock confirms it: records and offsets expire by the earlier time");
+        }
+        was_certain = is_certain;
     }
 }
 

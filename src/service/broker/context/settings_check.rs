@@ -15,6 +15,8 @@ use crate::metadata::MetadataError;
 const PACE: Duration = Duration::from_secs(5);
 /// How long a check waits until the logs have the settings of the image.
 const APPLY_MAX: Duration = Duration::from_secs(30);
+/// A broker without etcd probes the others several times within this time.
+const REPORT_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// Responds to the requests of the logs, until `stop`.
 pub async fn run(cx: Arc<BrokerContext>, stop: CancellationToken) {
@@ -34,9 +36,13 @@ pub async fn run(cx: Arc<BrokerContext>, stop: CancellationToken) {
 impl BrokerContext {
     /// Waits until the image and the logs have all settings that etcd has now. Returns false if that fails, or if etcd has lost settings.
     pub(in crate::broker) async fn has_current_settings(&self) -> bool {
-        if !self.is_etcd_reachable() || self.metadata.refuses_etcd() {
+        if self.metadata.refuses_etcd() {
             return false;
         }
+        if !self.is_etcd_reachable() {
+            return self.is_outage_for_all();
+        }
+
         self.check_settings()
             .await
             .inspect_err(|error| debug!(%error, "the settings cannot be confirmed"))
@@ -55,6 +61,19 @@ impl BrokerContext {
 
         self.wait_until_applied(self.image().revision, APPLY_MAX).await?;
         Ok(!is_refused)
+    }
+
+    /// Whether all other brokers say that they lack etcd too, and know no later change. Then nobody can have changed a setting.
+    fn is_outage_for_all(&self) -> bool {
+        let image = self.image();
+        let since = self.clock.elapsed().saturating_sub(REPORT_AGE_MAX);
+        image.broker_meta.keys().chain(image.brokers.keys()).filter(|id| **id != self.id()).all(|id| {
+            self.links.to(*id).has_responded_since(since)
+                && self
+                    .links
+                    .report_of(*id)
+                    .is_some_and(|report| !report.has_etcd && report.revision <= image.revision)
+        })
     }
 
     fn are_all_registered(&self) -> bool {

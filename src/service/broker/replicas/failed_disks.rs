@@ -24,7 +24,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Takes the replicas of this broker offline and back online, until `stop`.
 pub async fn run(cx: Arc<BrokerContext>, stop: CancellationToken) {
-    let (mut known, mut announced) = (Vec::new(), Directories::default());
+    let mut known = Vec::new();
+    let mut announced = Some(Directories::default());
     loop {
         let any_fails = check_replicas(&cx);
         let offline = cx.log_dirs.offline();
@@ -33,12 +34,14 @@ pub async fn run(cx: Arc<BrokerContext>, stop: CancellationToken) {
             known.clone_from(&offline);
         }
         let directories = Directories { offline, cordoned: cx.log_dirs.cordoned() };
-        let announcing = directories != announced;
+        let announcing = Some(&directories) != announced.as_ref();
         if announcing {
             match cx.metadata.set_directories(directories.clone()).await {
-                Ok(_) => announced = directories,
+                Ok(_) => announced = Some(directories),
                 Err(cause) => {
-                    debug!(%cause, "the state of the log directories cannot be registered, retrying")
+                    // The next registration would have this state, also if the directories return to the announced one.
+                    announced = None;
+                    debug!(%cause, "the state of the log directories cannot be registered, retrying");
                 }
             }
         }

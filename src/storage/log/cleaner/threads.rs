@@ -209,9 +209,7 @@ impl Control {
             let now = log.log_dir().clock.earliest_ms();
             let Some(plan) = self.plan(&log, is_disk_full, now) else { continue };
             ratio_max = ratio_max.max(plan.ratio());
-            // Without etcd, only a log on a full disk can be cleaned.
-            let urgency = |plan: &CleaningPlan| (plan.is_disk_full, plan.ratio());
-            let is_better = best.as_ref().is_none_or(|(_, best)| urgency(&plan) > urgency(best));
+            let is_better = best.as_ref().is_none_or(|(_, best)| plan.ratio() > best.ratio());
             if plan.is_due(&log.config_ref()) && is_better {
                 best = Some((log, plan));
             }

@@ -313,7 +313,10 @@ impl LogDir {
     /// The time in the file of [`LogDir::write_canary`]. Before its first call, that is the end of the last run.
     pub fn canary_ms(&self) -> Option<Millis> {
         let file = self.volume.read(CANARY).ok()??;
-        Some(Millis::from_be_bytes(checksum::strip(CANARY, &file)?.try_into().ok()?))
+        let stored =
+            checksum::strip(CANARY, &file).and_then(|time| time.try_into().ok()).map(Millis::from_be_bytes);
+        // An earlier version has written no time, or a crash has left the file empty.
+        stored.or_else(|| self.volume.modified_ms(CANARY).ok()?)
     }
 
     /// Writes and syncs a file, to detect a disk that is dead or hangs: writes to maps and to the page cache do not fail (rule S4).

@@ -24,15 +24,14 @@ impl SettingsChecks {
 }
 
 impl LogDir {
-    /// A full disk does not wait: without its last settings it would take no records until etcd is back.
     pub fn confirm_settings(&self) -> Confirmation {
         let (sender, confirmation) = oneshot::channel();
         match &self.options.settings_checks {
-            Some(checks) if !self.is_full() => {
+            Some(checks) => {
                 checks.waiting.lock().push(sender);
                 checks.added.notify_one();
             }
-            _ => {
+            None => {
                 let _ = sender.send(());
             }
         }

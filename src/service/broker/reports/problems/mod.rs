@@ -180,7 +180,7 @@ fn stray_logs(strays: &[Stray]) -> Option<Problem> {
     let first = strays.first()?;
     let bytes: u64 = strays.iter().map(|stray| stray.size_bytes).sum();
     let text = format!(
-        "etcd does not contain the topics of {} logs with {bytes} bytes, the first is {}: they are kept and not served; \
+        "{} logs with {bytes} bytes have no topic in etcd or have lost an election, the first is {}: they are kept and not served; \
          ketcd topic strays lists them, and shows how to adopt or delete them; after a restore, their names are not auto-created until then, \
          and `ketcd meta restore FILE --replace` with the \
          ketcd-metadata.REVISION that it has left in the first log directory brings them back with their settings, and undoes that restore",

@@ -21,7 +21,7 @@ use crate::log::segment::scan::{index_of, map_segment};
 use crate::types::{MaybeFuture, Millis, Offset};
 
 impl Log {
-    /// Whether this log has all settings that etcd has now, or may act as if it had.
+    /// Whether this log has all settings that etcd has now.
     pub async fn has_current_settings(&self) -> bool {
         let confirmation = self.log_dir().confirm_settings();
         confirmation.await.is_ok()
