@@ -99,6 +99,8 @@ async fn compacted_gap_causes_full_read(server: &mut Server) {
     proxy.cut();
     let mut client = server.client().await;
     put_topics(&mut client, 0..100).await;
+    let id = broker.metadata.image().topic("old").unwrap().id;
+    client.delete(format!("/ketcd/test/topics/id/{id}"), None).await.unwrap();
     let deleted = client.delete("/ketcd/test/topics/name/old", None).await.unwrap();
     client.compact(deleted.header().unwrap().revision(), None).await.unwrap();
     // The changes that wait in the proxy are lost, so the watch starts again after the compaction.

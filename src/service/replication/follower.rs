@@ -75,20 +75,16 @@ pub fn truncation(
 
 /// Whether the records that the leader of `epoch` lacks may have been acknowledged (rule F3). The first of them was written in `written_in`.
 ///
-/// That they are not committed here proves nothing after an unclean election: a follower's high watermark lags, and a power failure lowers it.
-/// And a leader lacks records that it has written itself, from `leader_since` on, only if its disk has lost them unnoticed.
+/// The leader of `doubtful_epoch` may have lacked such records. That they are not committed here then proves nothing:
+/// a follower's high watermark lags, and a power failure lowers it.
 pub fn diverged(
     written_in: Option<LeaderEpoch>,
     is_committed: bool,
     epoch: LeaderEpoch,
-    unclean_epoch: Option<LeaderEpoch>,
-    leader_since: Option<LeaderEpoch>,
+    doubtful_epoch: Option<LeaderEpoch>,
 ) -> Diverged {
-    match unclean_epoch {
+    match doubtful_epoch {
         Some(election) if written_in < Some(election) => Diverged::MaybeAcknowledged { election },
-        _ if leader_since.is_some() && written_in >= leader_since => {
-            Diverged::MaybeAcknowledged { election: epoch }
-        }
         // An earlier version does not record its unclean elections.
         _ if is_committed => Diverged::MaybeAcknowledged { election: epoch },
         _ => Diverged::Uncommitted { epoch },
@@ -184,20 +180,18 @@ mod tests {
     }
 
     #[test]
-    fn only_records_that_may_have_been_acknowledged_are_set_aside() {
+    fn only_records_from_before_an_unclean_election_or_committed_ones_are_set_aside() {
         let is_kept = |written_in, is_committed, unclean: Option<i32>| {
             let records = diverged(
                 Some(LeaderEpoch(written_in)),
                 is_committed,
                 LeaderEpoch(9),
                 unclean.map(LeaderEpoch),
-                Some(LeaderEpoch(7)),
             );
             matches!(records, Diverged::MaybeAcknowledged { .. })
         };
         assert!(is_kept(4, false, Some(5)));
         assert!(is_kept(4, true, None));
-        assert!(is_kept(7, false, None), "the leader has written them");
         assert!(!is_kept(4, false, None), "an ordinary failover");
         assert!(!is_kept(5, false, Some(5)), "an ordinary failover after the unclean election");
     }

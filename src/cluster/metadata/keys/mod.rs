@@ -23,8 +23,7 @@ pub use restored::{HeldValue, Position, Setting, UNFINISHED, first_after_rollbac
 pub use values::{
     AclsValue, AssignmentEpochs, AuditValue, AutoIdValue, BrokerImage, BrokerLastValue, BrokerMetaValue,
     CandidateValue, ClusterValue, ConfigEntity, ConfigValue, Endpoint, Levels, OriginalAssignment,
-    PartitionImage, ProducerIdsValue, Reelected, ReplicaEntry, Substitute, TopicNameValue, TopicValue,
-    UndeleteInfo,
+    PartitionImage, ProducerIdsValue, ReplicaEntry, Substitute, TopicNameValue, TopicValue, UndeleteInfo,
 };
 
 /// A decoded key of the cluster.

@@ -387,9 +387,10 @@ pub struct PartitionImage {
     /// The leader epoch of the last election whose winner may have lacked acknowledged records, for followers that return late (rule F3).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unclean_epoch: Option<LeaderEpoch>,
-    /// Set while the leader has succeeded itself with a new registration.
+    /// The last leader epoch in which a leader succeeded itself with a new registration. It has written all that its followers have, so they
+    /// set aside what it lacks: its disk has lost that unnoticed (rule F3).
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub reelected: Option<Reelected>,
+    pub reelected_epoch: Option<LeaderEpoch>,
     /// The generation of the topic's tier in which the partition is known to have a manifest. If its folder in the bucket is empty, that is
     /// a loss, and not a new tier (rule R7).
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -418,28 +419,7 @@ pub struct Substitute {
     pub replaces: BrokerId,
 }
 
-/// A broker that has led in each epoch from `since` on.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Reelected {
-    /// An earlier version keeps the field when it writes another leader.
-    pub broker: BrokerId,
-    pub since: LeaderEpoch,
-}
-
 impl PartitionImage {
-    /// The first of the earlier epochs whose records the leader has written itself, before it registered again.
-    pub fn leader_since(&self) -> Option<LeaderEpoch> {
-        let reelected = self.reelected?;
-        (reelected.broker == self.leader?.id).then_some(reelected.since)
-    }
-
-    /// The value of [`Self::reelected`] in a next record with this leader.
-    pub fn reelected_with(&self, next: Option<ReplicaEntry>) -> Option<Reelected> {
-        let (leader, next) = self.leader.zip(next).filter(|(leader, next)| leader.id == next.id)?;
-        let since = self.leader_since().or((leader.epoch != next.epoch).then_some(self.leader_epoch))?;
-        Some(Reelected { broker: leader.id, since })
-    }
-
     /// The substitutes among `replicas`, which are those of this partition before or after its reassignment.
     pub fn substitutes(&self, replicas: &[BrokerId]) -> impl Iterator<Item = Substitute> {
         let is_current =
@@ -587,7 +567,7 @@ mod tests {
             removing: vec![BrokerId(1)],
             recovering: true,
             unclean_epoch: None,
-            reelected: None,
+            reelected_epoch: None,
             manifest_in: Some(0),
             why: "test".into(),
             partition_epoch: PartitionEpoch(0),

@@ -53,10 +53,8 @@ impl<'i> PartitionRef<'i> {
         let read = value.value.partition_epoch;
         edit(&mut value.value);
 
-        let before = image.partition(topic, partition)?;
-        value.value.reelected = before.reelected_with(value.value.leader);
-
         // Another program may have written the earlier record.
+        let before = image.partition(topic, partition)?;
         if cfg!(debug_assertions) && before.broken_invariant().is_none() {
             let after = &value.value;
             debug_assert_eq!(after.broken_invariant(), None, "{after:?}");

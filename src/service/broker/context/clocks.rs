@@ -42,7 +42,10 @@ pub async fn run(cx: Arc<BrokerContext>, stop: CancellationToken) {
 
         let is_certain = are_equal(cx.clock.earliest_ms(), cx.clock.latest_ms());
         if was_certain && !is_certain {
-            info!(jump_counts_after = ?JUMP_COUNTS_AFTER, "the time has jumped, or no second clock confirms it: records and offsets expire by the earlier time");
+            info!(
+                jump_counts_after_s = JUMP_COUNTS_AFTER.as_secs(),
+                "the time has jumped, or no second clock confirms it: records and offsets expire by the earlier time"
+            );
         }
         was_certain = is_certain;
     }

@@ -178,13 +178,7 @@ fn truncate(partition: &Arc<Partition>, follows: FollowerState, to: Offset) -> R
     let log = Arc::clone(partition.log());
     let first = to.max(log.log_start_offset());
     let records = if first < log.log_end_offset() {
-        follower::diverged(
-            log.epoch_of(first),
-            first < high_watermark,
-            epoch,
-            partition.unclean_epoch(),
-            partition.leader_since(),
-        )
+        follower::diverged(log.epoch_of(first), first < high_watermark, epoch, partition.doubtful_epoch())
     } else {
         Diverged::Uncommitted { epoch }
     };

@@ -154,6 +154,8 @@ pub fn ballot(at: PartitionRef<'_>, me: ReplicaEntry, rules: ElectionRules) -> O
         value.recovering |= unclean;
         if unclean {
             value.unclean_epoch = Some(value.leader_epoch);
+        } else if state.leader.is_some_and(|last| last.id == me.id) {
+            value.reelected_epoch = Some(value.leader_epoch);
         }
         value.why = why;
     })?;

@@ -101,9 +101,10 @@ impl Partition {
         self.assigned.read().unclean_epoch
     }
 
-    /// See [`crate::metadata::image::PartitionImage::leader_since`].
-    pub fn leader_since(&self) -> Option<LeaderEpoch> {
-        self.assigned.read().leader_since
+    /// The last epoch that began with an unclean election, or with the reelection of a leader. Earlier records are not simply truncated.
+    pub fn doubtful_epoch(&self) -> Option<LeaderEpoch> {
+        let assigned = self.assigned.read();
+        assigned.unclean_epoch.max(assigned.reelected_epoch)
     }
 
     /// Keeps what the repair of a damaged log is going to cut, if this replica has missed an unclean election (rule F3).

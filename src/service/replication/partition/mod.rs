@@ -124,7 +124,7 @@ struct Assigned {
     in_sync: bool,
     /// As in the applied record.
     unclean_epoch: Option<LeaderEpoch>,
-    leader_since: Option<LeaderEpoch>,
+    reelected_epoch: Option<LeaderEpoch>,
     /// The newest epoch in which it led or followed since the start of this process; -1 if there is none.
     last_begun: LeaderEpoch,
     /// Set while the replica is offline: it then neither leads nor follows, whatever the image contains.
@@ -197,7 +197,7 @@ impl Partition {
                     partition_epoch: PartitionEpoch(-1),
                     in_sync: false,
                     unclean_epoch: None,
-                    leader_since: None,
+                    reelected_epoch: None,
                     last_begun: LeaderEpoch(-1),
                     offline_state: None,
                     unsettled: None,

@@ -110,7 +110,7 @@ impl Partition {
         };
         assigned.partition_epoch = partition.partition_epoch;
         assigned.unclean_epoch = partition.unclean_epoch;
-        assigned.leader_since = partition.leader_since();
+        assigned.reelected_epoch = partition.reelected_epoch;
         assigned.in_sync = partition.isr.iter().any(|entry| entry.id == me.id);
         let leads_alone = single && matches!(role, Role::Leader { .. });
         if assigned.role == role && self.active.lock().is_single() == leads_alone {

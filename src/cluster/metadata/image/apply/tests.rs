@@ -94,7 +94,8 @@ fn a_record_overrides_the_assignment_until_it_is_deleted() {
     let image = step(&image, &[put(&format!("topics/id/{TOPIC}"), 5, 7, &topic_value(4))]);
     assert_eq!(image.topic("t").unwrap().partitions.len(), 4);
     assert_eq!(partition(&image, 1).why, "ballot");
-    let image = step(&image, &[delete(&record, 8)]);
+    let Applied { image, anomalies } = apply(&keys(), &image, &[delete(&record, 8)], 0);
+    assert_eq!(anomalies, [Anomaly::KeyOfTopicDeleted(topic_id())]);
     assert_eq!(partition(&image, 1), partition(&image, 0));
 }
 
@@ -126,8 +127,8 @@ fn progress_advances_revision_but_late_events_are_still_applied() {
     let image = apply(&keys(), &image, &[], 9).image;
     assert_eq!((image.revision, image.events_revision), (9, 5));
     // If a server reports progress too early, a late event is still applied.
-    let image = step(&image, &[delete("topics/name/t", 8)]);
-    assert!(image.topic("t").is_none());
+    let image = step(&image, &[put(&format!("topics/id/{TOPIC}"), 5, 8, &topic_value(2))]);
+    assert_eq!(image.topic("t").unwrap().partitions.len(), 2);
     assert_eq!((image.revision, image.events_revision), (9, 8));
 }
 
