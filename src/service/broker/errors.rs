@@ -140,7 +140,8 @@ pub const fn of_metadata(error: &MetadataError) -> ErrorCode {
         | MetadataError::ClusterIdMismatch { .. }
         | MetadataError::RolledBack { .. }
         | MetadataError::ChangeRolledBack { .. }
-        | MetadataError::BeingReplaced | MetadataError::RefusedByOther
+        | MetadataError::BeingReplaced
+        | MetadataError::RefusedByOther
         | MetadataError::SharedWithKubernetes
         | MetadataError::UnsupportedFeature { .. }
         | MetadataError::InvalidOption { .. }

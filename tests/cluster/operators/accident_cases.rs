@@ -319,7 +319,7 @@ fn settings_whose_key_is_deleted_hold_until_an_operator_decides() {
             assert!(!operator.has_held_values());
 
             operator.stop(&stopped);
-            operator.delete_keys(&format!("config/topics/{topic}")).await;
+            operator.delete_keys(&[&format!("config/topics/{topic}")]).await;
             operator.start_others().await;
 
             eventually_blocking("health names the key", || {
@@ -337,7 +337,7 @@ fn etcd_that_lacks_some_keys_of_a_topic_is_refused() {
         run(async |operator| {
             operator.run(&format!("topic reassign {AGING} 0=1,2 1=3,4 --wait"));
             operator.until_copy_is_current();
-            operator.delete_keys(keys).await;
+            operator.delete_keys(&[keys]).await;
             operator.cluster.at(1).wait_for_line(0, REFUSALS[1]);
 
             operator.confirm(&format!("meta restore {} --replace", operator.cluster.data_of(1).display()));
@@ -365,15 +365,18 @@ fn broker_that_has_missed_a_deletion_and_its_undoing_sees_no_rollback() {
 
 #[test]
 fn topic_whose_keys_are_deleted_is_not_auto_created() {
-    run(async |operator| {
-        operator.delete_keys("topics/").await;
-        for broker in operator.cluster.bootstraps() {
-            eventually_blocking("the topics vanish", || {
-                !program::run(&["topic", "list", "-b", &broker]).ok().contains(AGING)
-            });
-        }
-        operator.request_vanished_topics().await;
-    });
+    for keys in [&["topics/"][..], &["topics/", "config/brokers/"]] {
+        run(async |operator| {
+            operator.run("config set log.retention.ms=-1");
+            operator.delete_keys(keys).await;
+            for broker in operator.cluster.bootstraps() {
+                eventually_blocking("the topics vanish", || {
+                    !program::run(&["topic", "list", "-b", &broker]).ok().contains(AGING)
+                });
+            }
+            operator.request_vanished_topics().await;
+        });
+    }
 }
 
 #[test]

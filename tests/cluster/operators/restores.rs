@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use etcd_client::DeleteOptions;
+use etcd_client::{DeleteOptions, Txn, TxnOp, TxnOpResponse};
 use harness::{eventually_blocking, pause};
 
 use super::Operator;
@@ -134,7 +134,7 @@ impl Operator {
                 self.restore_into_empty_etcd(path);
             }
             RestoreMethod::DeletedKeys => {
-                self.delete_keys("").await;
+                self.delete_keys(&[""]).await;
                 self.restore_into_empty_etcd(None);
             }
             RestoreMethod::Volume { path, catches_up } => self.restore_volume(&path, catches_up).await,
@@ -158,10 +158,19 @@ impl Operator {
     }
 
     /// Deletes the keys of the cluster that begin with `prefix`.
-    pub(super) async fn delete_keys(&self, prefix: &str) {
-        let prefix = format!("{}{prefix}", harness::cluster::PREFIX);
-        let mut etcd = self.cluster.etcd.client().await;
-        assert!(etcd.delete(prefix, Some(DeleteOptions::new().with_prefix())).await.unwrap().deleted() > 0);
+    pub(super) async fn delete_keys(&self, prefixes: &[&str]) {
+        let delete = |prefix| {
+            TxnOp::delete(
+                format!("{}{prefix}", harness::cluster::PREFIX),
+                Some(DeleteOptions::new().with_prefix()),
+            )
+        };
+        let deletions: Vec<_> = prefixes.iter().map(delete).collect();
+
+        let response = self.cluster.etcd.client().await.txn(Txn::new().and_then(deletions)).await.unwrap();
+        for deletion in response.op_responses() {
+            assert!(matches!(deletion, TxnOpResponse::Delete(keys) if keys.deleted() > 0));
+        }
     }
 
     /// Waits until the copy of broker 1 has the topics and settings of etcd.

@@ -102,7 +102,8 @@ impl Metadata {
             if steps.iter().any(|(_, step)| matches!(step, DeletionStep::BeginWithUndo(_))) {
                 context.catch_up().await?;
             }
-            let (session, now_ms) = (Arc::clone(&context.session), context.clock.latest_ms());
+            let session = Arc::clone(&context.session);
+            let now_ms = context.clock.latest_ms();
             let decide = move |topic, step, now: &CurrentState<TopicValue>| match step {
                 DeletionStep::Begin => delete(topic, None, now),
                 DeletionStep::BeginWithUndo(ms) => {

@@ -390,12 +390,9 @@ impl ImageWatcher {
         let Applied { image, anomalies } = apply(&self.context.keys, &known, events, progress);
         revisions.revision = image.revision;
         drop(revisions);
-        if continuity::is_in_doubt(&known, &image) {
-            return false;
-        }
 
         self.report(anomalies);
-        if !self.with_deleted_keys.is_empty() {
+        if continuity::is_in_doubt(&known, &image) || !self.with_deleted_keys.is_empty() {
             return false;
         }
 

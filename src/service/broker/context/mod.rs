@@ -161,7 +161,7 @@ impl BrokerContext {
     /// Returns the settings that elections of a topic use under `image`.
     pub fn election_rules(&self, image: &ClusterImage, topic: &TopicImage) -> ElectionRules {
         let config = self.topic_config(image, &topic.name);
-        // With a lost record of this topic, nobody would end a transaction, also in topics that forbid unclean elections. Earlier versions
+        // With a lost record of this topic, a transaction would never end, also in topics that forbid unclean elections. Earlier versions
         // created it without the setting.
         let own = || image.config(&ConfigEntity::Topic(topic.name.clone()));
         let may_be_unclean = topic.name.as_str() != STATE_TOPIC

@@ -63,7 +63,7 @@ impl BrokerContext {
         Ok(!is_refused)
     }
 
-    /// Whether all other brokers say that they lack etcd too, and know no later change. Then nobody can have changed a setting.
+    /// Whether all other brokers say that they lack etcd too, and know no later change. Then no setting can have changed.
     fn is_outage_for_all(&self) -> bool {
         let image = self.image();
         let since = self.clock.elapsed().saturating_sub(REPORT_AGE_MAX);

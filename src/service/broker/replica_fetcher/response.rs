@@ -228,8 +228,9 @@ fn restart(partition: &Arc<Partition>, epoch: LeaderEpoch, at: Offset) -> Respon
 fn missed_election(partition: &Partition) -> Option<LeaderEpoch> {
     let log = partition.log();
     let election = partition.unclean_epoch()?;
-    let compared_in = log.latest_epoch().max(Some(partition.compared_epoch()));
-    (compared_in < Some(election) && log.log_start_offset() < log.log_end_offset()).then_some(election)
+    let has_only_earlier_records =
+        log.latest_epoch() < Some(election) && log.log_start_offset() < log.log_end_offset();
+    (partition.has_missed(election) && has_only_earlier_records).then_some(election)
 }
 
 /// Handles OFFSET_OUT_OF_RANGE (rule F8). A ketcd leader sends its log start offset with it, and its log end offset as high watermark.

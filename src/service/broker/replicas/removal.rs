@@ -384,8 +384,7 @@ fn delete_replica(
     let reason = RemovalReason::Reassignment { record: state.partition_epoch };
     let step = match replica.partition {
         Some(partition) => {
-            let missed_election =
-                state.unclean_epoch.filter(|election| partition.compared_epoch() < *election);
+            let missed_election = state.unclean_epoch.filter(|election| partition.has_missed(*election));
             cx.log_dirs.delete_log(partition.log(), reason, missed_election)
         }
         None => cx.log_dirs.delete_unopened(&name, reason, state.unclean_epoch),

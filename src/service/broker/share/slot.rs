@@ -230,7 +230,8 @@ impl ShareGroups {
             OffsetReset::Earliest => partition.start_or_zero(),
             OffsetReset::Latest => latest?,
             OffsetReset::Age(age_ms) => {
-                let (since_ms, latest) = (self.cx.clock.earliest_ms().saturating_sub(age_ms).max(0), latest?);
+                let latest = latest?;
+                let since_ms = self.cx.clock.earliest_ms().saturating_sub(age_ms).max(0);
                 let found = partition.offset_for_timestamp(since_ms, latest).await?;
                 found.map_or(latest, |found| found.offset)
             }

@@ -91,9 +91,9 @@ impl Partition {
         });
     }
 
-    /// The last epoch in which this process led the partition, or found that the leader has all of its records.
-    pub fn compared_epoch(&self) -> LeaderEpoch {
-        LeaderEpoch(self.compared_epoch.load(Ordering::Relaxed))
+    /// Whether this process has neither led the partition since the `election`, nor found that a leader has all of its records.
+    pub fn has_missed(&self, election: LeaderEpoch) -> bool {
+        self.compared_epoch.load(Ordering::Relaxed) < election.get()
     }
 
     /// The last election whose winner may have lacked acknowledged records.
@@ -110,9 +110,7 @@ impl Partition {
     /// Keeps what the repair of a damaged log is going to cut, if this replica has missed an unclean election (rule F3).
     pub async fn set_damaged_records_aside(&self) -> Result<(), Unusable> {
         match self.unclean_epoch() {
-            Some(election) if self.compared_epoch() < election => {
-                self.log.copy_damaged_to_stray(election).await
-            }
+            Some(election) if self.has_missed(election) => self.log.copy_damaged_to_stray(election).await,
             _ => Ok(()),
         }
     }

@@ -104,7 +104,7 @@ pub struct Partition {
     has_appends: AtomicBool,
     /// Whether it has ever taken acks=0 or 1 as the leader of a replicated partition.
     has_unreplicated_writes: AtomicBool,
-    /// See [`Partition::compared_epoch`].
+    /// See [`Partition::has_missed`].
     compared_epoch: AtomicI32,
     waiting_appends: Arc<producer_queue::WaitingAppends>,
     isr_checks: Arc<IsrCheckQueue>,

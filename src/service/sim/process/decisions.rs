@@ -52,8 +52,9 @@ impl Process {
             if let Some(change) = replica.propose(&image, &self.links, context) {
                 changes.push((change, Purpose::Isr(replica.leading().unwrap().epoch)));
             }
-            let may = !replica.is_rolled_back(replica.seen.0);
-            if let Some(ballot) = campaign(&image, replica, me, rules, context).filter(|_| may) {
+            if let Some(ballot) = campaign(&image, replica, me, rules, context)
+                && !replica.is_rolled_back(replica.seen.0)
+            {
                 replica.campaign.under_way = true;
                 changes.push((ballot, Purpose::Ballot));
             }
