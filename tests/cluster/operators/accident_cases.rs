@@ -389,6 +389,23 @@ fn restore_of_deleted_keys_changes_no_setting() {
 }
 
 #[test]
+fn first_broker_after_a_restore_of_deleted_keys_waits_for_the_logs_of_the_others() {
+    for (keys, flag) in [("", ""), ("brokers/", " --replace")] {
+        run(async |operator| {
+            operator.stop(&[1]);
+            operator.records.write_to_all(AGING).await;
+            operator.stop(&[2, 3, 4]);
+            operator.delete_keys(&[keys]).await;
+            operator.confirm(&format!("meta restore {}{flag}", operator.cluster.data_of(2).display()));
+
+            operator.cluster.restart(1).await;
+            operator.cluster.at(1).wait_for_line(0, "start the missing brokers (2, 3, 4)");
+            operator.start_others().await;
+        });
+    }
+}
+
+#[test]
 fn topic_that_has_vanished_in_a_restore_is_not_auto_created_and_keeps_its_offsets() {
     run(async |operator| {
         operator.run(&format!("topic consume {AGING} --group other --from start -n 1"));

@@ -87,11 +87,12 @@ impl Operator {
 
     pub(super) async fn values_in(&self, topic: &str) -> BTreeSet<String> {
         self.cluster.until_in_sync(topic).await;
-        self.attempt(&format!("topic consume {topic} --from start -e"))
-            .ok()
-            .lines()
-            .map(str::to_owned)
-            .collect()
+        // The leader of an adopted topic may still be opening its log.
+        let values = harness::eventually_blocking("the topic is read", || {
+            let read = self.attempt(&format!("topic consume {topic} --from start -e"));
+            if read.code == 0 { Ok(read.stdout) } else { Err(read.stderr) }
+        });
+        values.lines().map(str::to_owned).collect()
     }
 
     /// Adopts the logs of topics that have vanished, and deletes the others.

@@ -137,7 +137,8 @@ impl Backup {
     /// Takes what must not be rolled back from `present`, the metadata that this backup replaces. It is complete up to `complete`.
     pub(super) fn keep_from(&mut self, present: &ClusterImage, complete: Position) {
         let image = self.image();
-        let is_newer = complete > self.position();
+        // The revision of an etcd without the cluster may be higher too, but the keys that it lacks were not removed by brokers.
+        let is_newer = !present.cluster_id.is_empty() && complete > self.position();
         for id in image.topics.values().filter(|topic| topic.deleting).map(|topic| topic.id) {
             match present.topic_values.get(&id) {
                 // Its logs become strays instead of being deleted.
@@ -153,7 +154,10 @@ impl Backup {
             let is_tier = |key: &Key| matches!(key, Key::Config(ConfigEntity::Tier(_)));
             let stays = |key: &Key| key.is_never_rolled_back() && !(is_tier(key) && image.are_logs_lost());
             // With earlier owners, `--prune` would delete what was released since. And elections would wait for a broker that has left.
-            self.retain(|key| !stays(key) && !matches!(key, Key::BrokerMeta(id) if !present.knows(*id)));
+            let has_left = |id| {
+                !present.knows(id) && present.partitions().all(|(.., state)| !state.replicas.contains(&id))
+            };
+            self.retain(|key| !stays(key) && !matches!(key, Key::BrokerMeta(id) if has_left(*id)));
             for (entity, entries) in &present.configs {
                 let key = Key::Config(entity.clone());
                 if stays(&key) {
