@@ -1,4 +1,5 @@
-//! Executes a plan, or lets the cluster validate it. A change that fails gets its error, and the others continue.
+//! Executes a plan, or lets the cluster validate it. A change that fails gets its error, and holds back the others of its topic.
+//! The rest continue.
 
 use std::time::Duration;
 
@@ -6,7 +7,7 @@ use futures_util::future::BoxFuture;
 
 use super::current::Current;
 use super::owners::{Edits, Owners, stored};
-use super::plan::{Change, Plan, Step};
+use super::plan::{Change, Plan, Step, hold_back_if_refused};
 use crate::client::BrokerConn;
 use crate::client::admin::{AdminError, acls, configs, quotas, replicas, topics, users};
 use crate::protocol::error::ErrorCode;
@@ -21,11 +22,14 @@ const POLLS: (usize, Duration) = (100, Duration::from_millis(100));
 pub async fn apply_plan(
     peer: &mut BrokerConn,
     plan: &mut Plan,
+    present: &Current,
     (owner, owners): (&str, Option<&Owners>),
     mut done: impl FnMut(&Change),
 ) {
-    let (mut edits, mut not_stored) = (Edits::new(), None);
-    let mut lost: Option<String> = None;
+    let mut edits = Edits::new();
+    let mut not_stored = None;
+    let mut lost =
+        validate_topics(peer, plan, present).await.err().map(|error| format!("not tried, after: {error}"));
     for changes in requests(&mut plan.changes) {
         let ids = match &lost {
             // Each request would wait for its time limit.
@@ -60,6 +64,38 @@ pub async fn apply_plan(
     }
 }
 
+/// Tries the changes of the topics that need several requests, so that a refusal comes before the first change.
+async fn validate_topics(
+    peer: &mut BrokerConn,
+    plan: &mut Plan,
+    present: &Current,
+) -> Result<(), AdminError> {
+    for of_topic in plan.changes.chunk_by_mut(alter_same_topic) {
+        if requests(of_topic).count() < 2 {
+            continue;
+        }
+
+        for changes in requests(of_topic) {
+            match validate_request(peer, changes, present).await {
+                Err(error @ AdminError::Refused { .. }) => refuse(changes, &error),
+                validated => validated?,
+            }
+        }
+        hold_back_if_refused(of_topic);
+    }
+    Ok(())
+}
+
+fn alter_same_topic(one: &Change, next: &Change) -> bool {
+    one.altered_topic().is_some() && one.altered_topic() == next.altered_topic()
+}
+
+fn refuse(changes: &mut [Change], error: &AdminError) {
+    for change in changes {
+        change.error = Some(error.to_string());
+    }
+}
+
 /// Gives the changes that the cluster would refuse their errors, and changes nothing. No request can try a change of users or ACLs, or
 /// a deletion.
 pub async fn validate(peer: &mut BrokerConn, plan: &mut Plan, present: &Current) -> Result<(), AdminError> {
@@ -68,12 +104,12 @@ pub async fn validate(peer: &mut BrokerConn, plan: &mut Plan, present: &Current)
         match validate_request(peer, changes, present).await {
             // A user who may only read still learns whether the cluster differs.
             Err(error) if is_unauthorized(&error) => untried += changes.len(),
-            Err(error @ AdminError::Refused { .. }) => {
-                changes.iter_mut().for_each(|change| change.error = Some(error.to_string()));
-            }
+            Err(error @ AdminError::Refused { .. }) => refuse(changes, &error),
             validated => validated?,
         }
     }
+    plan.changes.chunk_by_mut(alter_same_topic).for_each(hold_back_if_refused);
+
     if untried > 0 {
         plan.notes.push(format!("{untried} of the changes were not tried: this user may not make them"));
     }
@@ -89,7 +125,7 @@ async fn validate_request(
     changes: &mut [Change],
     present: &Current,
 ) -> Result<(), AdminError> {
-    let Some(first) = changes.first_mut() else { return Ok(()) };
+    let Some(first) = changes.first_mut().filter(|first| first.error.is_none()) else { return Ok(()) };
     match first.step.clone() {
         Step::CreateTopic(..) => create_topics(peer, changes, true).await.map(drop),
         Step::Partitions(topic, total) => topics::extend(peer, &topic, total, true).await,

@@ -96,14 +96,19 @@ impl Change {
         matches!(self.step, Step::Config(Resource::Topic(_), _))
     }
 
-    /// The [`Change::key`] of the creation of the topic that it alters.
-    pub fn key_of_creation(&self) -> Option<String> {
+    /// The name of the existing topic that it changes.
+    pub(super) fn altered_topic(&self) -> Option<&str> {
         match &self.step {
             Step::Partitions(topic, _)
             | Step::Replicas { topic, .. }
-            | Step::Config(Resource::Topic(topic), _) => Some(subject::topic(topic)),
+            | Step::Config(Resource::Topic(topic), _) => Some(topic),
             _ => None,
         }
+    }
+
+    /// The [`Change::key`] of the creation of the topic that it alters.
+    pub fn key_of_creation(&self) -> Option<String> {
+        self.altered_topic().map(subject::topic)
     }
 
     /// Finds the change again in a later plan for the same files. It is another change if somebody has set the value meanwhile.
@@ -114,6 +119,15 @@ impl Change {
             Step::Password(name, _) => subject::user(name),
             _ => self.subject.clone(),
         }
+    }
+}
+
+/// If one of these changes of a topic has an error, the others get one too. A file that is wrong in one place may be outdated as a whole.
+pub(super) fn hold_back_if_refused(changes: &mut [Change]) {
+    let Some(refused) = changes.iter().find(|change| change.error.is_some()) else { return };
+    let why = format!("held back, because another change is refused ({})", refused.subject);
+    for change in changes {
+        change.error.get_or_insert_with(|| why.clone());
     }
 }
 
@@ -152,7 +166,11 @@ impl Plan {
         }
         for (name, topic) in &wanted.topics {
             match present.topics.get(name) {
-                Some(existing) => plan.alter_topic(name, topic, existing),
+                Some(existing) => {
+                    let earlier = plan.changes.len();
+                    plan.alter_topic(name, topic, existing);
+                    hold_back_if_refused(plan.changes.split_at_mut(earlier).1);
+                }
                 None => plan.create_topic(name, topic),
             }
         }

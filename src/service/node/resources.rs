@@ -211,7 +211,7 @@ async fn apply(broker: &Arc<Broker>, files: &Files, work: &Work) -> Result<Plan,
         stored::write(&mut peer, &owners.before(OWNER, (wanted, &present), &plan, true)).await?;
     }
     // The handlers log each change.
-    apply_plan(&mut peer, &mut plan, (OWNER, Some(&owners)), |_: &Change| {}).await;
+    apply_plan(&mut peer, &mut plan, &present, (OWNER, Some(&owners)), |_: &Change| {}).await;
     Ok(plan)
 }
 

@@ -95,7 +95,8 @@ pub async fn apply(args: ApplyArgs) -> Outcome {
             without_owners(error, false, &mut plan.notes)?;
             owners = None;
         }
-        changes::apply_plan(&mut cluster.first, &mut plan, (&args.owner, owners.as_ref()), show).await;
+        changes::apply_plan(&mut cluster.first, &mut plan, &present, (&args.owner, owners.as_ref()), show)
+            .await;
     }
     plan.notes.iter().skip(printed_notes).for_each(|text| remark("note", text));
     args.common.output.print(&plan, |_| Screen::default())?;

@@ -195,6 +195,22 @@ fn file_that_does_not_mention_tiering_does_not_disable_it() {
 }
 
 #[test]
+fn refusal_holds_back_all_changes_of_its_topic_and_no_others() {
+    let present =
+        cluster(&topic("t", "partitions: 2, config: {remote.storage.enable: true, retention.ms: -1}"));
+    for outdated in ["partitions: 2, config: {}", "partitions: 1, config: {remote.storage.enable: true}"] {
+        let plan = plan(&(topic("t", outdated) + &topic("u", "")), &present);
+        let made: Vec<_> = plan
+            .changes
+            .iter()
+            .filter(|change| change.error.is_none())
+            .map(|change| &*change.subject)
+            .collect();
+        assert_eq!((made, plan.left().count()), (vec!["topic u"], 2), "{outdated}");
+    }
+}
+
+#[test]
 fn export_says_what_it_leaves_out() {
     let throttled = topic("moving", "partitions: 2, config: {leader.replication.throttled.replicas: '0:1'}");
     let mut present = cluster(&(throttled + &topic("__consumer_offsets", "") + ALICE));
