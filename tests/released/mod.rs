@@ -5,6 +5,7 @@
 //! `make record-release COMMIT=..` ran ([`record`]). Each module has the function that stores something, and the test that finds it again.
 //! Nothing that is stored may expire, or these tests would fail on some later day.
 
+mod bucket;
 mod groups;
 mod interface;
 mod metadata;

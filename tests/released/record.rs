@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::release::{COMMANDS, DATA, Feature, Release};
-use super::{groups, interface, metadata, records, security, settings, transactions};
+use super::{bucket, groups, interface, metadata, records, security, settings, transactions};
 
 /// These files are never removed from the repository, so they must be small.
 const FILE_BYTES_MAX: u64 = 64 << 10;
@@ -44,6 +44,9 @@ async fn record(release: &Release, program: &Path) {
     write_data(release, program).await;
     if release.has(Feature::MetadataJournal) {
         metadata::write_journal(release, program).await;
+    }
+    if release.has(Feature::TieredStorage) {
+        bucket::write(release, program).await;
     }
     interface::write_answers(release, program).await;
 }

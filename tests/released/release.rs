@@ -39,6 +39,7 @@ pub enum Feature {
     MetadataJournal,
     ShareGroups,
     Undelete,
+    TieredStorage,
 }
 
 pub struct Release {
@@ -70,6 +71,7 @@ impl Release {
             Feature::Security => ("ketcd", "acl"),
             Feature::MetadataCopy => ("ketcd meta", "restore"),
             Feature::ShareGroups => ("broker settings", "group.share.delivery.count.limit"),
+            Feature::TieredStorage => ("broker settings", "remote.storage.url"),
             // The journal has no command and no setting. It was released together with this command.
             Feature::Undelete | Feature::MetadataJournal => ("ketcd topic", "undelete"),
         };

@@ -50,6 +50,17 @@ fn reads_both_tiers(family: Family) {
         });
         clients.ask(family, &copy);
         assert_eq!(read(clients, family, "copy", Committed, 60), committed);
+
+        // Offsets that were given up are skipped.
+        tiered
+            .objects()
+            .iter()
+            .filter(|name| name.ends_with(".log"))
+            .for_each(|name| tiered.bucket.delete(name));
+        for index in 0..PARTITIONS {
+            tiered.command(&format!("topic trim t --partition {index} --unreadable 0-21 --yes")).ok();
+        }
+        assert_eq!(read(clients, family, "t", Committed, 30), by_partition(90..120));
     });
 }
 

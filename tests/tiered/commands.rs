@@ -1,11 +1,12 @@
-//! The commands and the web UI while the store is slow or away.
+//! The commands and the web UI with tiered topics.
 
 use std::time::Duration;
 
-use harness::eventually_blocking;
+use harness::cluster::Options;
+use harness::{Bucket, Cluster, eventually_blocking};
 use serde_json::Value;
 
-use super::fixture::run;
+use super::fixture::{Tiered, run};
 use super::partition::{START, value};
 
 #[test]
@@ -48,5 +49,48 @@ fn download_is_not_taken_for_the_end() {
         let (_, found) = tiered.cluster.brokers[&1].admin("/api/records?topic=t&from=4");
         assert!(found.contains(&value(4)), "{found}");
         assert_eq!(tiered.command("topic consume t --from 2 -e").ok().lines().count(), 5);
+    });
+}
+
+#[test]
+fn apply_that_is_refused_changes_nothing_of_the_topic() {
+    run(1, &[], async |tiered| {
+        let partition = tiered.create_evicted(&[1]).await;
+        let settings = || tiered.command("config describe --topic t").ok();
+        let before = settings();
+
+        for spec in [
+            "{config: {retention.ms: 1}}",
+            "{replicas: 9, config: {remote.storage.enable: true, retention.ms: 1}}",
+            "{partitions: 2, config: {remote.storage.enable: false}}",
+        ] {
+            let file = format!("kind: KafkaTopic\nmetadata: {{name: t}}\nspec: {spec}");
+            let applied = tiered.cluster.brokers[&1].run_with(&["apply", "-f", "-"], &file);
+            assert!(applied.code == 1 && applied.stderr.contains("held back"), "{applied:?}");
+        }
+        assert_eq!(settings(), before);
+        assert_eq!(tiered.cluster.view("t").await.partitions.len(), 1);
+        partition.assert_has(0..7).await;
+    });
+}
+
+#[test]
+fn health_stays_good_while_a_rolling_restart_adds_the_bucket() {
+    harness::block_on(async {
+        let cluster = Cluster::start(Options { brokers: 2, ..Options::default() }).await;
+        let mut tiered = match cluster.and_then(|cluster| Ok(Tiered { cluster, bucket: Bucket::start()? })) {
+            Ok(tiered) => tiered,
+            Err(why) => return harness::skip(&why),
+        };
+
+        tiered.cluster.at(1).add_settings(&tiered.bucket.settings());
+        tiered.restart(1).await;
+        tiered.until_warning("remote_storage_setup").ok();
+
+        tiered.cluster.at(2).add_settings(&tiered.bucket.settings());
+        tiered.restart(2).await;
+        eventually_blocking("the warning ends", || {
+            !tiered.command("cluster health -o json").stdout.contains("remote_storage")
+        });
     });
 }

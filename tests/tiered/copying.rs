@@ -114,9 +114,7 @@ fn low_copy_rate_holds_uploads_back_with_a_warning_until_it_is_raised() {
         tiered.command(&format!("config set {RATE}=1")).ok();
         let partition = tiered.create(&[1], &[]).await;
         partition.write(0..7).await;
-        eventually_blocking("health warns", || {
-            tiered.command("cluster health -o json").stdout.contains("remote_copy_behind")
-        });
+        tiered.until_warning("remote_copy_behind");
         assert!(partition.offset(LAST_COPIED).await < 2);
         tiered.command(&format!("config set {RATE}=1000000")).ok();
         partition.until_local_start(6).await;
@@ -167,7 +165,7 @@ fn formerly_compacted_topic_is_copied_with_its_gaps() {
 fn large_piece_is_uploaded_in_parts_and_read_in_blocks() {
     run(1, &[], async |tiered| {
         let partition = tiered.create(&[1], &[("internal.segment.bytes", "14500000")]).await;
-        tiered.bucket.treat(Action::Refuse, |call| call.kind == Kind::Part);
+        tiered.bucket.treat(Action::Answer(404, "NoSuchUpload"), |call| call.kind == Kind::Part);
         let (first_ms, padding) = (now_ms(), "x".repeat(1_000_000));
         for offset in 0..15 {
             partition.append(&client::batch_at(&[(first_ms + offset, &(value(offset) + &padding))])).await;
@@ -203,5 +201,32 @@ fn damaged_segment_is_not_copied_and_does_not_stop_retention() {
         tiered.until_only(&[]);
         partition.configure(&[("retention.bytes", &bytes_of(5))]).await;
         tiered.until_only(&[2, 4]);
+    });
+}
+
+#[test]
+fn trickle_of_records_is_copied_and_leaves_all_disks() {
+    run(2, &["remote.storage.copy.lag.max.ms=2000"], async |tiered| {
+        let partition = tiered.create(&[1, 2], &[("internal.segment.bytes", "100000000")]).await;
+        eventually("both replicas evict their first segment", async || {
+            partition.append(&client::batch(&["0"])).await;
+            [1, 2].iter().all(|id| tiered.segments(*id).first() > Some(&0))
+        })
+        .await;
+
+        let start =
+            tiered.cluster.brokers[&1].metric(r#"ketcd_partition_start_offset{topic="t",partition="0"}"#);
+        assert_eq!(start as i64, 0);
+    });
+}
+
+#[test]
+fn record_that_waits_for_twice_the_limit_is_a_warning_and_a_metric() {
+    run(1, &["remote.storage.copy.lag.max.ms=2000"], async |tiered| {
+        let partition = tiered.create(&[1], &[]).await;
+        begin_transaction(&mut partition.leader().await, "t", "open", 600_000).await;
+
+        tiered.until_warning("remote_copy_behind");
+        assert!(tiered.cluster.brokers[&1].metric(r#"ketcd_remote_copy_lag_seconds{topic="t"}"#) >= 4.0);
     });
 }

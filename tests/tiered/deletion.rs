@@ -41,11 +41,17 @@ fn failed_uploads_leave_nothing() {
         let partition = tiered.create(&[1], &[("retention.bytes", &bytes_of(7))]).await;
         tiered.bucket.treat(Action::Refuse, |call| call.kind == Kind::Put && call.name.ends_with(".meta"));
         partition.write(0..7).await;
-        eventually_blocking("the upload is repeated", || {
-            tiered.count(|call| call.kind == Kind::Put && call.name.ends_with(".log")) >= 3
-        });
+        for uploads in 1..=2 {
+            eventually_blocking("the batches are uploaded", || {
+                tiered.count(|call| call.kind == Kind::Put && call.name.ends_with(".log")) >= uploads
+            });
+            if uploads == 1 {
+                tiered.restart(1).await;
+            }
+        }
         tiered.bucket.treat(Action::LoseResponse, writes_manifest);
-        eventually_blocking("the commit is repeated", || tiered.manifests().len() >= 3);
+        let earlier = tiered.manifests().len();
+        eventually_blocking("the commit is repeated", || tiered.manifests().len() >= earlier + 3);
         assert_eq!(partition.offset(LOCAL_START).await, 0);
 
         tiered.bucket.heal();
@@ -139,5 +145,23 @@ fn delete_records_fails_without_the_store_and_deletes_nothing() {
         partition.assert_has(0..7).await;
         tiered.bucket.hang();
         assert_eq!(partition.try_trim(7, 100).await, Err(ErrorCode::RequestTimedOut));
+    });
+}
+
+#[test]
+fn throttled_deletions_keep_their_progress() {
+    run(1, &[], async |tiered| {
+        let partition = tiered.create(&[1], &[]).await;
+        partition.write(0..41).await;
+        partition.until_local_start(40).await;
+
+        // After ten deletions, the store refuses all until the leader's next attempt.
+        let mut accepted = 0;
+        tiered.bucket.treat(Action::Answer(503, "SlowDown"), move |call| {
+            accepted = if call.kind == Kind::Delete { accepted + 1 } else { 0 };
+            accepted > 10
+        });
+        partition.trim(40).await.unwrap();
+        tiered.until_only(&[]);
     });
 }

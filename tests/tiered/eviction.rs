@@ -125,3 +125,30 @@ fn retention_by_time_deletes_the_old_pieces() {
         tiered.until_segments(1, &[7]);
     });
 }
+
+#[test]
+fn followers_whose_disks_filled_during_an_outage_evict_and_get_in_sync() {
+    let disk = match harness::disk::MemoryDisk::mount("40m") {
+        Ok(disk) => disk,
+        Err(why) => return harness::skip(&why),
+    };
+    run(2, &["replica.lag.time.max.ms=3000"], async |tiered| {
+        tiered.cluster.at(2).add_settings(&[format!("log.dirs={}", disk.path().display())]);
+        tiered.restart(2).await;
+
+        // The leader then begins before the follower's end, or after it.
+        for (topic, local_bytes) in [("inside", "20000000"), ("beyond", "1")] {
+            let settings = [("internal.segment.bytes", "2500000"), ("local.retention.bytes", local_bytes)];
+            let partition = tiered.create_named(topic, &[1, 2], &settings).await;
+            tiered.bucket.refuse();
+            for _ in 0..45 {
+                partition.append(&harness::client::batch(&[&"x".repeat(1_000_000)])).await;
+            }
+
+            tiered.bucket.heal();
+            tiered.cluster.until_in_sync(topic).await;
+            partition.configure(&[("local.retention.bytes", "1")]).await;
+            partition.until_local_start(44).await;
+        }
+    });
+}

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use bytes::Bytes;
 use harness::bucket::{Call, Kind};
 use harness::cluster::Options;
 use harness::program::{self, CommandOutput};
@@ -11,7 +12,7 @@ use ketcd::client::messages::BrokerId;
 use ketcd::client::messages::create_topics_request::CreatableReplicaAssignment;
 use serde_json::Value;
 
-use super::partition::Partition;
+use super::partition::{Partition, value};
 
 /// The interval of rounds and of retention.
 const ROUND_MS: u64 = 100;
@@ -128,6 +129,16 @@ impl Tiered {
         partition
     }
 
+    /// [`Tiered::create`] with one sealed segment of so many records of a megabyte.
+    pub async fn create_large(&self, records: i64) -> Partition {
+        let segment_bytes = (records * 1_000_000 + 500_000).to_string();
+        let partition = self.create(&[1], &[("internal.segment.bytes", &segment_bytes)]).await;
+        for offset in 0..=records {
+            partition.append(&client::batch(&[&(value(offset) + &"x".repeat(1_000_000))])).await;
+        }
+        partition
+    }
+
     pub fn partition(&self, topic: &str, index: i32) -> Partition {
         Partition { brokers: self.cluster.bootstraps(), topic: topic.to_owned(), index }
     }
@@ -168,6 +179,26 @@ impl Tiered {
         }
     }
 
+    /// Runs the command with which the text of this problem ends.
+    pub fn follow_advice(&self, kind: &str) {
+        let text = self.until_problem(kind);
+        self.command(&format!("{} --yes --timeout 60s", text.rsplit_once("ketcd ").unwrap().1)).ok();
+    }
+
+    /// Waits until `cluster health` has this warning, and returns the report.
+    pub fn until_warning(&self, kind: &str) -> CommandOutput {
+        eventually_blocking(&format!("health has the warning {kind}"), || {
+            pause_for_rounds();
+            Some(self.command("cluster health -o json")).filter(|health| health.stdout.contains(kind))
+        })
+    }
+
+    /// The numbers in the values that a consumer of `topic` gets.
+    pub fn consume(&self, topic: &str) -> Vec<i64> {
+        let values = self.command(&format!("topic consume {topic} --from start --read-committed -e")).ok();
+        values.lines().map(|value| value.split(' ').next().unwrap().parse().unwrap()).collect()
+    }
+
     pub fn until_healthy(&self) {
         eventually_blocking("health is good", || {
             let health = self.command("cluster health");
@@ -180,8 +211,28 @@ impl Tiered {
         self.bucket.list("topics")
     }
 
+    /// The newest comes last.
     pub fn manifests(&self) -> Vec<String> {
-        self.objects().into_iter().filter(|name| name.contains("/manifests/") && !is_claim(name)).collect()
+        let mut names = self.objects();
+        names.retain(|name| name.contains("/manifests/") && !is_claim(name));
+        names.sort_by_key(|name| ketcd::tier::Version::of_manifest(name));
+        names
+    }
+
+    /// Deletes all objects of partitions, and returns them.
+    pub fn remove_folder(&self) -> Vec<(Bytes, String)> {
+        let objects: Vec<_> = self.objects().into_iter().map(|name| (self.bucket.get(&name), name)).collect();
+        objects.iter().for_each(|(_, name)| self.bucket.delete(name));
+        objects
+    }
+
+    /// Flips a bit of an object, and returns its content from before.
+    pub fn flip(&self, name: &str, position: usize) -> Bytes {
+        let intact = self.bucket.get(name);
+        let mut damaged = intact.to_vec();
+        damaged[position] ^= 1;
+        self.bucket.put(name, damaged);
+        intact
     }
 
     /// The name of the `.log` or the `.meta` of the piece that begins at `start`.
@@ -190,10 +241,10 @@ impl Tiered {
         self.objects().into_iter().find(is_it).expect("the piece is in the bucket")
     }
 
-    /// Whether the bucket has the pieces with these first offsets, one manifest, claims, and nothing else of a partition.
+    /// Whether the bucket has the pieces with these first offsets, and nothing else of a partition but manifests and claims.
     pub fn has_only(&self, pieces: &[i64]) -> Result<(), String> {
         let mut objects = self.objects();
-        objects.retain(|name| !is_claim(name));
+        objects.retain(|name| !name.contains("/manifests/"));
         let starts = |suffix| {
             let named = objects.iter().filter(|name| name.ends_with(suffix));
             let mut starts: Vec<_> = named.filter_map(|name| piece_of(name)).collect();
@@ -201,7 +252,7 @@ impl Tiered {
             starts
         };
         let is_so =
-            starts(".log") == pieces && starts(".meta") == pieces && objects.len() == 2 * pieces.len() + 1;
+            starts(".log") == pieces && starts(".meta") == pieces && objects.len() == 2 * pieces.len();
         is_so.then_some(()).ok_or_else(|| objects.join("\n"))
     }
 

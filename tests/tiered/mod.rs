@@ -8,16 +8,12 @@ mod partition;
 
 mod clients;
 mod commands;
-mod connecting;
 mod copying;
-mod damage;
 mod deletion;
 mod eviction;
 mod kafka;
-mod outages;
-mod proxy;
 mod reading;
 mod replicas;
 mod restore;
-mod snapshots;
+mod store;
 mod way_back;

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use harness::bucket::{Action, Kind};
 use harness::client::share_member::{ACCEPT, REJECT, ShareMember, acquired, configure, from_earliest, lags};
 use harness::client::{self, code, named, now_ms, records_of, text};
 use harness::{Wait, eventually};
@@ -60,7 +61,7 @@ fn start_survives_restart() {
 }
 
 /// Asserts that a member gets these records next, and acknowledges them.
-async fn accept(member: &mut ShareMember, mut offsets: Range<i64>) {
+pub async fn accept(member: &mut ShareMember, mut offsets: Range<i64>) {
     while !offsets.is_empty() {
         let response =
             member.fetch_loaded(|request| (request.max_wait_ms, request.max_records) = (300_000, 1)).await;
@@ -215,4 +216,25 @@ fn low_fetch_rate_holds_only_remote_reads_back_until_it_is_raised() {
         tiered.command(&format!("config set {RATE}=1000000")).ok();
         partition.assert_has(0..7).await;
     });
+}
+
+#[test]
+fn lookup_by_time_goes_on_when_its_piece_is_deleted() {
+    for suffix in [".meta", ".log"] {
+        run(1, &[], async |tiered| {
+            let partition = tiered.create_evicted(&[1]).await;
+            tiered
+                .bucket
+                .treat(Action::Hold, move |call| call.kind == Kind::Get && call.name.ends_with(suffix));
+
+            let delete = async {
+                eventually("the lookup reads", async || !tiered.bucket.held().is_empty()).await;
+                partition.trim(2).await.unwrap();
+                tiered.until_only(&[2, 4]);
+                tiered.bucket.heal();
+            };
+            let (found, ()) = tokio::join!(partition.list(1, 600_000), delete);
+            assert_eq!((found.error, found.offset), (ErrorCode::None, 2));
+        });
+    }
 }

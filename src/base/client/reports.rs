@@ -37,6 +37,11 @@ pub const LOGS_ENTRY: &str = "ketcd.logs.";
 pub const REMOVALS_ENTRY: &str = "ketcd.removals.";
 /// The entry of a topic with an array of the tiers of the partitions that the broker leads. Earlier versions lack this entry.
 pub const TIERS_ENTRY: &str = "ketcd.tiers";
+/// A tagged field of a partition in DeleteRecords, with a range of offsets in JSON: only its unreadable records are deleted. The offset
+/// of such a request is [`UNREADABLE_OFFSET`].
+pub const UNREADABLE_TAG: i32 = 10_000;
+/// Brokers that do not know [`UNREADABLE_TAG`] refuse this offset.
+pub const UNREADABLE_OFFSET: i64 = -2;
 /// Followed by a partition index, the entry of a topic that says why the partition has its leader.
 pub const WHY_ENTRY: &str = "ketcd.why.";
 
@@ -174,7 +179,11 @@ enumeration! {
         CertificateExpires => "certificate_expires",
         /// Certificate files have changed and cannot be used, so the old certificates stay.
         CertificateNotReloaded => "certificate_not_reloaded",
-        /// Sealed segments have waited long to be copied to the bucket.
+        /// The store works, but not all brokers have it, or a setting for it has no effect.
+        RemoteStorageSetup => "remote_storage_setup",
+        /// A topic is too large for the backup in the bucket.
+        RemoteBackupIncomplete => "remote_backup_incomplete",
+        /// Records have waited long to be copied to the bucket.
         RemoteCopyBehind => "remote_copy_behind",
         /// The manifests of tiered partitions are large.
         RemotePiecesMany => "remote_pieces_many",
@@ -263,6 +272,9 @@ pub struct TierReport {
     pub uncopied_bytes: u64,
     /// The timestamp of the first record that is not copied.
     pub oldest_uncopied_ms: Option<Millis>,
+    /// How long that record has waited on the leader, whatever its timestamp is.
+    #[serde(default)]
+    pub copy_lag_ms: Millis,
 }
 
 /// What a partition has in the bucket.

@@ -186,6 +186,8 @@ pub enum Mutation {
     R1Unstable,
     /// Records are evicted by a manifest that is not confirmed.
     R2Unconfirmed,
+    /// Records are evicted without asking the store for their objects.
+    R2Unverified,
     /// A new leader reads the manifest without a claim.
     R2NoClaim,
     /// A manifest counts as confirmed although a later leader has claimed the partition.
@@ -202,6 +204,8 @@ pub enum Mutation {
     R6ShortLog,
     /// Pieces without a manifest count as an empty tier.
     R7AbsentIsEmpty,
+    /// A new leader continues a manifest that lacks evicted records.
+    R7OutdatedManifest,
     /// A consumer beyond the high watermark gets OFFSET_OUT_OF_RANGE.
     C3OutOfRange,
     /// A follower serves consumers before its log agrees with the new leader's.

@@ -153,6 +153,12 @@ pub enum MetadataError {
          brokers brings the newer metadata back, and `ketcd meta restore --accept` goes on without it"
     )]
     RefusedByOther,
+    /// A new cluster would take clients' records in the place of one that can be restored.
+    #[error(
+        "etcd and the disks are empty, but {url} has the cluster {cluster_id}: `ketcd meta restore {url}` brings it back; to begin a new \
+         cluster instead, set remote.storage.url to an empty bucket or prefix"
+    )]
+    ClusterInBucket { url: String, cluster_id: String },
     /// This etcd belongs to a Kubernetes control plane.
     #[error(
         "this etcd holds a Kubernetes control plane (/registry/ keys); use another etcd, or force it with etcd.allow.kubernetes=true"
@@ -224,6 +230,7 @@ impl MetadataError {
             | Self::ChangeRolledBack { .. }
             | Self::BeingReplaced
             | Self::RefusedByOther
+            | Self::ClusterInBucket { .. }
             | Self::SharedWithKubernetes
             | Self::UnsupportedFeature { .. }
             | Self::InvalidOption { .. }

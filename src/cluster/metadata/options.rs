@@ -4,9 +4,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use uuid::Uuid;
 
 use super::backup::difference::TopicDefaults;
+use super::error::MetadataError;
 use super::etcd::start_wait::{StartWait, WaitReason};
 use super::features;
 use super::keys::{BrokerImage, Keys};
@@ -68,6 +70,9 @@ pub struct TlsOptions {
     pub server_name: Option<String>,
 }
 
+/// Fails if a broker with empty disks must not create a cluster in an empty etcd.
+pub type NewClusterCheck = Arc<dyn Fn() -> BoxFuture<'static, Result<(), MetadataError>> + Send + Sync>;
+
 /// The options of [`super::Metadata::connect`].
 #[derive(Clone)]
 pub struct MetadataOptions {
@@ -108,6 +113,7 @@ pub struct MetadataOptions {
     pub start_timeout: Duration,
     /// Whether it also waits while etcd lacks metadata that this broker has seen, so that an operator can decide which counts.
     pub waits_for_operator: bool,
+    pub check_new_cluster: Option<NewClusterCheck>,
     /// Shows the reason while it waits.
     pub start_waits_for: WaitReason,
     /// Time between two comparisons of the image with etcd.
@@ -188,6 +194,7 @@ impl MetadataOptions {
             allow_kubernetes: false,
             start_timeout: Duration::from_secs(30),
             waits_for_operator: false,
+            check_new_cluster: None,
             start_waits_for: WaitReason::default(),
             resync_interval: Duration::from_secs(180),
         }

@@ -11,7 +11,7 @@ use super::features::{self, STRAY_LOGS, TIERED_VERSION};
 use super::image::{ClusterImage, ConfigEntity, TopicImage};
 use super::keys::{Key, Keys, Position, Setting, ValueError};
 use super::txn::{Guard, GuardedTxn};
-use crate::types::TopicId;
+use crate::types::{Offset, TopicId};
 
 /// The setting of a topic.
 pub const ENABLE: &str = "remote.storage.enable";
@@ -24,6 +24,8 @@ pub const LOGS_LOST: &str = "logs.lost";
 /// Another one: the [`Position`] of the last backup in the bucket, stored before that is written. etcd's revision does not show whether the
 /// bucket has later metadata, because it soon passes that of the backup.
 pub const LAST_BACKUP: &str = "last.backup";
+/// The prefix of more entries: see [`restored_log_entry`].
+pub const RESTORED_LOG: &str = "restored.log.";
 /// An entry of [`ConfigEntity::Tier`].
 const GENERATION: &str = "generation";
 /// Another one, until the earlier generations are empty.
@@ -34,6 +36,11 @@ type Entries = BTreeMap<String, String>;
 /// Whether a topic with these settings of its own is tiered.
 pub fn is_enabled(settings: &Entries) -> bool {
     settings.get(ENABLE).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+}
+
+/// The entry with the end offset of a partition's backup, from a restore until the records of that backup are committed.
+pub fn restored_log_entry(topic: TopicId, partition: i32) -> String {
+    format!("{RESTORED_LOG}{topic}.{partition}")
 }
 
 fn generation_in(entries: &Entries) -> Option<u32> {
@@ -52,6 +59,13 @@ pub(super) fn check_entries(entity: &ConfigEntity, entries: &Entries) -> Result<
             if entries.contains_key(LAST_BACKUP) && last_backup_in(entries).is_none() =>
         {
             LAST_BACKUP
+        }
+        ConfigEntity::RemoteStore
+            if entries
+                .iter()
+                .any(|(name, end)| name.starts_with(RESTORED_LOG) && end.parse::<u64>().is_err()) =>
+        {
+            RESTORED_LOG
         }
         _ => return Ok(()),
     };
@@ -154,6 +168,15 @@ impl ClusterImage {
     /// See [`LOGS_LOST`].
     pub fn are_logs_lost(&self) -> bool {
         self.store_entry(LOGS_LOST).is_some()
+    }
+
+    /// The partitions that wait for their backup, each with its end offset: see [`restored_log_entry`].
+    pub fn restored_logs(&self) -> impl Iterator<Item = (TopicId, i32, Offset)> {
+        let entries = self.config(&ConfigEntity::RemoteStore).into_iter().flat_map(|entries| entries.iter());
+        entries.filter_map(|(name, end)| {
+            let (topic, partition) = name.strip_prefix(RESTORED_LOG)?.split_once('.')?;
+            Some((topic.parse().ok()?, partition.parse().ok()?, Offset::new(end.parse().ok()?)?))
+        })
     }
 
     pub fn is_store_read_only(&self) -> bool {

@@ -9,6 +9,7 @@
 //! Read first: [`runtime::Shard`], then [`group::command`] and [`group::shard`].
 
 pub mod group;
+pub mod restored;
 pub mod runtime;
 pub mod schema;
 pub mod share;

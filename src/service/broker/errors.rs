@@ -142,6 +142,7 @@ pub const fn of_metadata(error: &MetadataError) -> ErrorCode {
         | MetadataError::ChangeRolledBack { .. }
         | MetadataError::BeingReplaced
         | MetadataError::RefusedByOther
+        | MetadataError::ClusterInBucket { .. }
         | MetadataError::SharedWithKubernetes
         | MetadataError::UnsupportedFeature { .. }
         | MetadataError::InvalidOption { .. }

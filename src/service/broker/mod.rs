@@ -180,8 +180,11 @@ impl Broker {
         task::spawn_tracked(tasks, balance::run(balancer, stop.clone()));
         task::spawn_tracked(tasks, undelete::run(self.admin.clone(), stop.clone()));
         if self.broker_config().store.url.is_some() {
-            let (groups, storage) = (self.coordinators.group.clone(), self.tiering.storage());
-            let backups = remote_backup::run(self.cx.clone(), groups, storage.clone(), stop.clone());
+            let storage = self.tiering.storage();
+            let groups = self.coordinators.group.clone();
+            let share_states = self.coordinators.share.clone();
+            let backups =
+                remote_backup::run(self.cx.clone(), groups, share_states, storage.clone(), stop.clone());
             task::spawn_on(&storage.runtime, tasks.track_future(backups));
         }
     }

@@ -17,8 +17,10 @@ use super::dispatch::wire::is_internal;
 use super::list_offsets::ROLE_TIMEOUT;
 use crate::broker::Broker;
 use crate::broker::errors::ApiError;
+use crate::client::reports::{UNREADABLE_OFFSET, UNREADABLE_TAG};
 use crate::protocol::error::ErrorCode;
-use crate::replication::PartitionError;
+use crate::replication::{Partition, PartitionError};
+use crate::tier::TierError;
 use crate::types::Offset;
 
 const TO_HIGH_WATERMARK: i64 = -1;
@@ -60,6 +62,13 @@ async fn delete(
         return Err(ApiError::new(ErrorCode::InvalidTopicException, message));
     }
     partition.check_leader(None)?;
+    if asked.offset == UNREADABLE_OFFSET
+        && let Some(offsets) = asked.unknown_tagged_fields.get(&UNREADABLE_TAG)
+    {
+        let given_up = tokio::time::timeout(timeout, give_up_unreadable(&partition, offsets, who)).await;
+        return given_up.map_err(|_| ErrorCode::RequestTimedOut)?;
+    }
+
     let log = partition.log();
     if !log.config().cleanup_delete {
         let message = "records of a topic can be deleted only if its cleanup.policy has \"delete\"";
@@ -83,4 +92,16 @@ async fn delete(
     })?;
     partition.check_leader(None)?;
     Ok(low_watermark.min(partition.start_or_zero()))
+}
+
+/// It does not wait for the role, which may itself wait for a manifest that is lost.
+async fn give_up_unreadable(partition: &Partition, offsets: &[u8], who: &str) -> Result<Offset, ApiError> {
+    let offsets = serde_json::from_slice(offsets).map_err(|_| ErrorCode::InvalidRequest)?;
+    let tier = partition.tier_leader()?.ok_or(ErrorCode::OffsetOutOfRange)?;
+
+    match tier.give_up(offsets, who).await {
+        Ok(()) => Ok(partition.start_or_zero()),
+        Err(TierError::NothingToGiveUp) => Err(ErrorCode::OffsetOutOfRange.into()),
+        Err(error) => Err(PartitionError::from(error).into()),
+    }
 }

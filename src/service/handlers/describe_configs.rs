@@ -236,6 +236,7 @@ fn rows(
         | ConfigEntity::Tier(_)
         | ConfigEntity::RemoteStore
         | ConfigEntity::RestoredOffsets(..)
+        | ConfigEntity::RestoredStartOffsets(..)
         | ConfigEntity::Quota(_) => Err(ApiError::invalid("client metrics have no configuration here")),
     }
 }

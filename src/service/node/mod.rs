@@ -1,6 +1,7 @@
 //! A whole broker in this process: starts the modules in order and stops them in reverse order.
 
 mod addresses;
+mod bucket_check;
 mod certificates;
 mod health;
 mod last_error;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use ketcd_base::warn;
 
 use super::addresses;
+use super::bucket_check::BucketCheck;
 use super::security::Security;
 use crate::config::{BrokerConfig, Config, Dynamic, EtcdEndpoints};
 use crate::embedded_etcd::{self, EmbeddedEtcd, EmbeddedOptions};
@@ -196,6 +197,11 @@ pub fn metadata(
     options.accept_rollback = keys.etcd.accept_rollback;
     options.maintenance.is_dedicated = keys.etcd.dedicated;
     options.allow_kubernetes = keys.etcd.allow_kubernetes;
+    if keys.store.url.is_some() {
+        let bucket = Arc::new(BucketCheck::new(keys.store.clone()));
+        options.check_new_cluster =
+            Some(Arc::new(move || Box::pin(Arc::clone(&bucket).allows_new_cluster())));
+    }
     options
 }
 

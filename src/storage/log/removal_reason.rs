@@ -30,7 +30,7 @@ pub enum RemovalReason {
         epoch: LeaderEpoch,
         start: Offset,
     },
-    /// A confirmed manifest ends there (rules R2, R6).
+    /// A confirmed manifest has the records before this offset, and the store has just shown their objects (rules R2, R6).
     Eviction {
         copied_end: Offset,
     },

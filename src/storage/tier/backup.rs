@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! backup/<cluster id>/metadata/<version>
-//! backup/<cluster id>/offsets/<id of the offsets topic>/<partition>/<version>
+//! backup/<cluster id>/offsets/<id of a coordinator's topic>/<partition>/<version>
+//! backup/<cluster id>/logs/<topic id>/<partition>/<version>
 //! ```
 //!
 //! No name is written twice, and names sort by version. So a deposed writer cannot replace what its successor has written.
@@ -17,15 +18,22 @@ pub const FOLDER: &str = "backup/";
 /// How many earlier versions stay, in case the newest one is damaged.
 const EARLIER_KEPT: usize = 4;
 
-/// The age of a backup: its restore generation, and epochs or revisions within that, the most significant first.
+/// The age of a backup. The most significant field comes first.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Version(pub u32, pub [i64; 3]);
+pub struct Version {
+    pub restore_generation: u32,
+    /// For the metadata, the revisions of its last restore and of its last change. Otherwise the writer's leader epoch and broker epoch.
+    pub position: [i64; 2],
+    /// Counts the writes of a process, so that one that arrives late sorts before its repetition.
+    pub attempt: i64,
+}
 
 impl Version {
     /// A new name in `folder`.
     pub fn name(self, folder: &str) -> String {
-        let position = self.1.map(|number| format!("{number:019}")).join("-");
-        format!("{folder}{:010}-{position}-{:08x}", self.0, random::below(1 << 32))
+        let Self { restore_generation, position: [major, minor], attempt } = self;
+        let unique = random::below(1 << 32);
+        format!("{folder}{restore_generation:010}-{major:019}-{minor:019}-{attempt:019}-{unique:08x}")
     }
 }
 
@@ -35,6 +43,14 @@ pub fn metadata_folder(cluster_id: &str) -> String {
 
 pub fn offsets_folder(cluster_id: &str, topic: TopicId, partition: i32) -> String {
     format!("{FOLDER}{cluster_id}/offsets/{topic}/{partition}/")
+}
+
+pub fn logs_folder(cluster_id: &str) -> String {
+    format!("{FOLDER}{cluster_id}/logs/")
+}
+
+pub fn log_folder(cluster_id: &str, topic: TopicId, partition: i32) -> String {
+    format!("{}{topic}/{partition}/", logs_folder(cluster_id))
 }
 
 /// The id of the cluster whose metadata the object `name` has; `None` for other objects.
@@ -49,15 +65,30 @@ pub fn generation_of(name: &str) -> Option<u32> {
 
 /// The names of the backups below `folder`. Those of one folder begin with the newest.
 pub async fn list(bucket: &impl Bucket, folder: &str) -> TierResult<Vec<String>> {
-    Ok(bucket.list(folder).await?.into_iter().rev().filter(|name| generation_of(name).is_some()).collect())
+    Ok(bucket.list(folder).await?.into_keys().rev().filter(|name| generation_of(name).is_some()).collect())
 }
 
-/// Adds a backup to `folder`, and deletes the oldest of those before it.
-pub async fn write(bucket: &impl Bucket, folder: &str, version: Version, contents: Bytes) -> TierResult {
+/// Adds a backup to `folder`, and returns its name.
+pub async fn write(
+    bucket: &impl Bucket,
+    folder: &str,
+    version: Version,
+    contents: Bytes,
+) -> TierResult<String> {
     bucket.check().await?;
     let name = version.name(folder);
     bucket.put(&name, contents).await?;
-    let earlier = list(bucket, folder).await?.into_iter().filter(|other| *other < name);
-    let oldest: Vec<String> = earlier.skip(EARLIER_KEPT).collect();
-    if oldest.is_empty() { Ok(()) } else { bucket.delete(oldest).await }
+    Ok(name)
+}
+
+/// Deletes the oldest backups of `folder` before the one that was `written`.
+pub async fn prune(bucket: &impl Bucket, folder: &str, written: &str) -> TierResult {
+    let earlier = list(bucket, folder).await?.into_iter().filter(|other| **other < *written);
+    let mut oldest: Vec<String> = earlier.skip(EARLIER_KEPT).collect();
+    if oldest.is_empty() {
+        return Ok(());
+    }
+
+    bucket.check().await?;
+    bucket.delete(&mut oldest).await
 }

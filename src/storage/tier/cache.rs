@@ -21,8 +21,10 @@ use crate::types::task;
 const READER_RETURNS: Duration = Duration::from_secs(5);
 /// How long an entry is safe from eviction after a read, and how long a failure or a finished entry is kept.
 const SHORT: Duration = Duration::from_secs(1);
-/// How long other entries are kept without a read.
-const UNUSED_MAX: Duration = Duration::from_secs(30);
+/// How long an entry that is partly read is safe from those that are only read ahead.
+const READER_PAUSES: Duration = Duration::from_mins(1);
+/// How long other entries are kept without a read, if nothing needs their memory. It is twice the default of `max.poll.interval.ms`.
+const UNUSED_MAX: Duration = Duration::from_mins(10);
 
 /// An object's name, and a position in it.
 pub(super) type Key = (String, u64);
@@ -76,13 +78,15 @@ enum Stage {
 
 impl<V> Entry<V> {
     fn enter(&mut self, stage: Stage) {
-        (self.stage, self.since) = (stage, Instant::now());
+        self.stage = stage;
+        self.since = Instant::now();
     }
 
     fn gives_way_to(&self, need: Need) -> bool {
         let is_free = match (self.stage, need) {
             (Stage::Finished, _) | (Stage::Ahead, Need::Now) => true,
             (Stage::InUse, Need::Now) => self.since.elapsed() >= SHORT,
+            (Stage::InUse | Stage::Awaited, Need::Ahead) => self.since.elapsed() >= READER_PAUSES,
             _ => self.since.elapsed() >= READER_RETURNS,
         };
         is_free && matches!(self.value, Some(Ok(_)))
@@ -153,7 +157,10 @@ impl<V: Clone + Send + 'static> Cache<V> {
             task::spawn_on(&self.runtime, Arc::clone(self).expire());
         }
         drop(state);
-        let (cache, wake, download) = (Arc::clone(self), Arc::clone(wake), download());
+
+        let cache = Arc::clone(self);
+        let wake = Arc::clone(wake);
+        let download = download();
         task::spawn_on(&self.runtime, async move {
             if need == Need::Ahead || cache.wait_for_memory(&key, size_bytes).await {
                 cache.complete(&key, download.await);
@@ -204,9 +211,23 @@ impl<V: Clone + Send + 'static> Cache<V> {
             let expired = state.entries.extract_if(|_, entry| entry.has_expired());
             state.used_bytes -= expired.map(|(_, entry)| entry.size_bytes).sum::<usize>();
             if state.entries.is_empty() {
-                (state.entries, state.is_expiring) = (HashMap::new(), false);
+                state.entries = HashMap::new();
+                state.is_expiring = false;
                 return;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn block_of_a_slow_reader_gives_way_only_to_one_that_a_reader_waits_for() {
+        let since = Instant::now() - Duration::from_secs(31);
+        let entry = Entry { value: Some(Ok(())), size_bytes: 1, stage: Stage::InUse, since };
+        assert!(!entry.has_expired() && !entry.gives_way_to(Need::Ahead));
+        assert!(entry.gives_way_to(Need::Now));
     }
 }

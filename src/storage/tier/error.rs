@@ -11,6 +11,10 @@ pub enum TierError {
     /// A call failed or took too long. A change may still be applied.
     #[error("{0}")]
     Store(String),
+    #[error("the store does not delete objects: {0}")]
+    NotDeleted(String),
+    #[error("the object {0} has vanished from the bucket, so its records stay on the disks")]
+    Vanished(String),
     #[error("the controller has not marked the bucket as this cluster's yet")]
     NotMarked,
     #[error(
@@ -37,6 +41,8 @@ pub enum TierError {
     Gap(Offset),
     #[error("the log does not continue the records in the bucket, which end at offset {0}")]
     Diverged(Offset),
+    #[error("the offsets do not cover a range of unreadable records")]
+    NothingToGiveUp,
     #[error(transparent)]
     Log(#[from] ReadError),
 }
@@ -47,21 +53,31 @@ impl TierError {
         matches!(self, Self::Missing(_) | Self::Damaged(_) | Self::NoManifest(_) | Self::Gap(_))
     }
 
+    /// Whether no records need to be given up, because the bucket has earlier manifests.
+    pub fn is_damaged_manifest(&self) -> bool {
+        matches!(self, Self::Damaged(name) if name.contains("/manifests/"))
+    }
+
     /// What an operator does if this keeps a partition from being copied.
-    pub const fn repair(&self) -> &'static str {
+    pub fn repair(&self) -> &'static str {
         match self {
-            Self::Store(_) | Self::NotMarked | Self::ManifestUnknown | Self::ReadOnly => {
+            _ if self.is_damaged_manifest() => {
+                "bring it back from a copy, or move it out of the bucket so that the manifest before it applies"
+            }
+            Self::Store(_) | Self::NotMarked | Self::ManifestUnknown | Self::ReadOnly | Self::Vanished(_) => {
                 "check the store and the settings remote.storage.* with ketcd doctor"
             }
             Self::WrongBucket(_) => {
                 "after a take-over, stop this cluster; else correct remote.storage.url; if the bucket is lost for good, create that \
                  object, empty, in a new one, and restart the brokers"
             }
-            Self::OtherCluster(_) => "give each cluster its own bucket or prefix in remote.storage.url",
+            Self::NotDeleted(_) => "allow the brokers to delete objects; ketcd doctor tries that",
+            Self::OtherCluster(_) => {
+                "give each cluster its own bucket or prefix in remote.storage.url; to bring that cluster back instead, run ketcd meta \
+                 restore URL with an empty etcd and empty disks"
+            }
             Self::Missing(_) | Self::Damaged(_) | Self::NoManifest(_) | Self::Gap(_) => {
-                "bring the partition's folder back from a copy of the bucket, or give up its evicted records: ketcd topic trim, up to the \
-                 local start that ketcd topic describe shows; if it is not served, only disabling tiering helps, which \
-                 deletes the bucket's records of all partitions of the topic"
+                "bring the objects back from a copy of the bucket"
             }
             Self::Fenced(_) => {
                 "make sure that this broker reaches etcd, and that no other cluster uses the bucket"
@@ -70,7 +86,7 @@ impl TierError {
                 "stop the brokers, and take the bucket's metadata: ketcd meta restore URL --replace --take-over; logs that differ from \
                  the bucket then become strays"
             }
-            Self::Log(_) => "see the other problems of this broker",
+            Self::Log(_) | Self::NothingToGiveUp => "see the other problems of this broker",
         }
     }
 }

@@ -3,9 +3,11 @@
 //! Format: see [`checksum`]. The contents are one JSON object.
 
 use std::fmt;
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
+use super::store::Sizes;
 use crate::log::format::leader_epochs::Epochs;
 use crate::protocol::records::batch::BatchHeader;
 use crate::types::{BrokerEpoch, LeaderEpoch, Millis, Offset, checksum};
@@ -51,7 +53,7 @@ impl Version {
     }
 
     /// `None` if ketcd has not written this name.
-    pub(super) fn of_manifest(name: &str) -> Option<Self> {
+    pub fn of_manifest(name: &str) -> Option<Self> {
         Self::parse(name.rsplit_once('/')?.1)
     }
 
@@ -106,6 +108,22 @@ impl Piece {
     pub fn meta_name(&self, prefix: &str) -> String {
         format!("{prefix}/pieces/{:020}-{}.meta", self.start.get(), self.version)
     }
+
+    /// The names and sizes of both of its objects.
+    pub fn objects(&self, prefix: &str) -> [(String, u64); 2] {
+        [(self.log_name(prefix), self.size_bytes), (self.meta_name(prefix), self.meta_bytes as u64)]
+    }
+
+    /// The name of one of its objects that a listing lacks, or shows with another size.
+    pub fn missing_object(&self, prefix: &str, listed: &Sizes) -> Option<String> {
+        let missing = self.objects(prefix).into_iter().find(|(name, size)| listed.get(name) != Some(size));
+        missing.map(|(name, _)| name)
+    }
+
+    /// The time from which retention counts.
+    pub(super) const fn ages_from(&self) -> Millis {
+        if self.largest_timestamp < 0 { self.uploaded_ms } else { self.largest_timestamp }
+    }
 }
 
 /// The checksum of a batch that is the same in all replicas: compaction has not changed it, and it does not stand for lost offsets.
@@ -133,8 +151,13 @@ pub struct Manifest {
 
 impl Manifest {
     pub(super) fn encode(&self) -> Vec<u8> {
-        let (pieces, epochs, base) = (self.recent_pieces().to_vec(), self.epochs.clone(), self.base.clone());
-        checksum::add_to_json(TITLE, &Self { pieces, epochs, base, ..*self })
+        let stored = Self {
+            pieces: self.recent_pieces().to_vec(),
+            epochs: self.epochs.clone(),
+            base: self.base.clone(),
+            ..*self
+        };
+        checksum::add_to_json(TITLE, &stored)
     }
 
     pub(super) fn decode(object: &[u8]) -> Option<Self> {
@@ -148,6 +171,11 @@ impl Manifest {
     /// The pieces that have `offset` or later ones.
     pub fn pieces_from(&self, offset: Offset) -> &[Piece] {
         self.pieces.split_at(self.pieces.partition_point(|piece| piece.end <= offset)).1
+    }
+
+    /// The offsets of a piece that are not deleted.
+    pub fn offsets_of(&self, piece: &Piece) -> Range<Offset> {
+        piece.start.max(self.start)..piece.end
     }
 
     /// The pieces that the base does not list.

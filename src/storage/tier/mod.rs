@@ -15,14 +15,15 @@
 //!
 //! | module | subject |
 //! |---|---|
-//! | [`connect`], `store` | the client of S3, GCS, Azure or a folder; calls with deadlines |
-//! | `manifest`, `piece` | the formats |
+//! | [`connect`], `store`, `upload` | the client of S3, GCS, Azure or a folder; calls with deadlines; uploads that keep their progress |
+//! | `manifest`, `piece`, `piece_writer` | the formats |
+//! | [`salvage`] | how unreadable records are given up |
 //! | [`fence`] | how a leader changes the manifest, although an earlier leader may still run |
 //! | [`plan`] | what is copied, evicted and deleted. Pure |
 //! | `storage`, `cache` | what the partitions of a broker share: threads, rates, downloaded blocks |
 //! | `leader` | one leadership of one partition: its rounds, uploads and reads |
 //! | `replica` | the tier of a replica, whatever its role |
-//! | [`backup`] | the backups of the metadata and of committed offsets, below `backup/` |
+//! | [`backup`], [`log_backup`] | the backups of the metadata, of offsets and of small topics, below `backup/` |
 //!
 //! Read first: [`fence`], [`plan`], then `leader/round.rs`. The rules are R1 to R8 of [`crate::types::rules`].
 
@@ -32,19 +33,25 @@ pub mod connect;
 mod error;
 pub mod fence;
 mod leader;
+pub mod log_backup;
 mod manifest;
 mod piece;
+mod piece_writer;
 pub mod plan;
 mod replica;
+pub mod salvage;
 mod storage;
 mod store;
 #[cfg(test)]
 mod tests;
+mod upload;
 
 pub use error::{TierError, TierResult};
 pub use fence::newest_manifest;
-pub use leader::{Failure, Leadership, Listener, Status, TierLeader};
+pub use leader::{Failure, Leadership, Listener, Loss, Status, TierLeader};
 pub use manifest::{Manifest, Piece, Term, Version};
+pub use piece::{Block, PieceMeta};
 pub use replica::Tier;
 pub use storage::RemoteStorage;
-pub use store::{Bucket, Marker, Owner, Store, prefix_of, prefix_of_generation};
+pub use store::{Bucket, Marker, Owner, Sizes, Store, prefix_of, prefix_of_generation};
+pub use upload::PART_BYTES;

@@ -4,18 +4,23 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::error::{TierError, TierResult};
-use super::store::Bucket;
+use super::store::{Bucket, Store};
 use crate::log::AbortedTransaction;
+use crate::telemetry::events;
 use crate::types::{Millis, Offset, checksum};
 
 const TITLE: &str = "ketcd-piece 1";
 
+/// The size of a block, unless one batch is larger.
+pub(super) const BLOCK_BYTES: usize = 4 << 20;
+
 /// Whole batches that are downloaded and checked together.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(super) struct Block {
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub struct Block {
     /// The offset after its last batch.
     pub end: Offset,
     pub position: u64,
@@ -25,8 +30,19 @@ pub(super) struct Block {
     pub crc32c: u32,
 }
 
+impl Block {
+    /// Returns its batches from the object `name`, if they are intact (rule R8).
+    pub(super) async fn download(&self, store: &Store, name: &str) -> TierResult<Bytes> {
+        let batches = store.get_range(name, self.position..self.position + self.size_bytes as u64).await?;
+        events::REMOTE_FETCHED_BYTES.add(batches.len() as f64);
+
+        let is_intact = batches.len() == self.size_bytes && checksum::crc32c(&batches) == self.crc32c;
+        if is_intact { Ok(batches) } else { Err(TierError::Damaged(name.to_owned())) }
+    }
+}
+
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct PieceMeta {
+pub struct PieceMeta {
     pub blocks: Vec<Block>,
     /// Every aborted transaction that overlaps the piece, also if its marker comes later.
     pub aborted: Vec<AbortedTransaction>,

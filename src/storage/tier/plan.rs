@@ -1,12 +1,48 @@
 //! What the leader of a tiered partition copies, evicts from its disk, and deletes. Pure.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
+use std::time::Duration;
 
 use super::manifest::{Manifest, Piece};
-use crate::config::TopicConfig;
+use crate::config::{StoreConfig, TopicConfig};
 use crate::log::{RemovalReason, SegmentSummary};
+use crate::protocol::records::batch::BatchHeader;
 use crate::types::mutation::{Mutation, mutated};
 use crate::types::{LeaderEpoch, Millis, Offset};
+
+/// The limit of the copy lag is at least so many rounds, so that a trickle of records does not make a piece in each.
+const COPY_LAG_ROUNDS_MIN: u32 = 20;
+
+/// How long a record of a topic may wait to be copied.
+pub fn copy_lag_max(store: &StoreConfig, topic: &TopicConfig) -> Duration {
+    let local_retention =
+        topic.local_retention_ms.map_or(Duration::MAX, |ms| Duration::from_millis(ms.unsigned_abs()));
+    store.copy_lag_max.min(local_retention).max(store.task_interval.saturating_mul(COPY_LAG_ROUNDS_MIN))
+}
+
+/// When the leader has first seen the records that are not copied. Their timestamps do not tell: producers may set any.
+#[derive(Debug, Clone, Default)]
+pub struct Arrivals {
+    /// By the ends of the segments.
+    first_seen_ms: BTreeMap<Offset, Millis>,
+}
+
+impl Arrivals {
+    /// The `uncopied` segments begin at `start`. Records after those of the last update have arrived `now`.
+    pub fn update(&mut self, mut start: Offset, uncopied: &[SegmentSummary], now: Millis) {
+        let earlier = std::mem::take(&mut self.first_seen_ms);
+        for segment in uncopied {
+            let seen_ms = earlier.range(start.advance(1)..).next().map_or(now, |(_, seen_ms)| *seen_ms);
+            self.first_seen_ms.insert(segment.end, seen_ms);
+            start = segment.end;
+        }
+    }
+
+    pub fn oldest_ms(&self) -> Option<Millis> {
+        self.first_seen_ms.values().next().copied()
+    }
+}
 
 /// The local log, as far as decisions need it.
 #[derive(Debug, Clone, Default)]
@@ -18,6 +54,7 @@ pub struct Local {
     pub uncopied: Vec<SegmentSummary>,
     /// The log has had no append since this time.
     pub idle_since_ms: Millis,
+    pub arrivals: Arrivals,
 }
 
 impl Local {
@@ -44,8 +81,7 @@ struct Extent {
 
 impl Extent {
     const fn of_piece(piece: &Piece) -> Self {
-        let ages_from = if piece.largest_timestamp < 0 { piece.uploaded_ms } else { piece.largest_timestamp };
-        Self { end: piece.end, size_bytes: piece.size_bytes, ages_from }
+        Self { end: piece.end, size_bytes: piece.size_bytes, ages_from: piece.ages_from() }
     }
 
     const fn of_segment(segment: &SegmentSummary) -> Self {
@@ -56,9 +92,13 @@ impl Extent {
 impl Planner<'_> {
     /// The first offset that `retention.ms` and `retention.bytes` keep, in either tier.
     pub fn retained_from(self) -> Offset {
+        if !self.config.cleanup_delete {
+            return self.manifest.start;
+        }
+
         let excess = self.config.retention_bytes.map_or(0, |most| self.size_bytes().saturating_sub(most));
         let released = self.released(self.extents(), excess, self.config.retention_ms);
-        released.filter(|_| self.config.cleanup_delete).unwrap_or(self.manifest.start)
+        released.unwrap_or(self.manifest.start)
     }
 
     /// The evidence for [`Planner::retained_from`].
@@ -82,6 +122,11 @@ impl Planner<'_> {
 
     /// The first offset that the local log keeps. The manifest must be confirmed (rule R2).
     pub fn local_from(self) -> Offset {
+        // While copying is disabled, the bucket is on its way out.
+        if self.config.remote_copy_disable {
+            return self.local.start;
+        }
+
         let pieces = self.manifest.pieces_from(self.local.start);
         let local_bytes = || pieces.iter().map(|it| it.size_bytes).sum::<u64>() + self.local.uncopied_bytes();
         let excess = self.config.local_retention_bytes.map_or(0, |most| local_bytes().saturating_sub(most));
@@ -95,8 +140,7 @@ impl Planner<'_> {
             Extent { ages_from: extent.ages_from.min(piece.uploaded_ms), ..extent }
         });
         let released = self.released(extents, excess, self.config.local_retention_ms);
-        // While copying is disabled, the bucket is on its way out.
-        released.filter(|_| !self.config.remote_copy_disable).unwrap_or(self.local.start)
+        released.unwrap_or(self.local.start)
     }
 
     /// The end of the first `extents` that are too old, or fit into the `excess` of bytes (`UnifiedLog.deleteOldSegments`).
@@ -115,25 +159,41 @@ impl Planner<'_> {
         released.last().map(|extent| extent.end)
     }
 
-    /// Whether the active segment is sealed now. Otherwise the last records of an idle partition would never be copied.
-    pub fn should_roll(self) -> bool {
-        let age_max = self.config.local_retention_ms.unwrap_or(Millis::MAX).min(self.config.segment_ms);
-        let is_due = |active: &SegmentSummary| {
-            let age = self.now.saturating_sub(active.last_written_ms.min(self.local.idle_since_ms));
-            age > age_max || self.config.local_retention_bytes == Some(0)
-        };
+    /// Whether the active segment is sealed now. Otherwise the records of a quiet partition would wait for days.
+    pub fn should_roll(self, store: &StoreConfig) -> bool {
         // While earlier segments wait, another one would only be small.
-        matches!(self.local.uncopied.as_slice(), [only] if !only.is_sealed && is_due(only))
-            && !self.config.remote_copy_disable
+        let [active] = self.local.uncopied.as_slice() else { return false };
+        if active.is_sealed || self.config.remote_copy_disable {
+            return false;
+        }
+
+        let idle_max = self.config.local_retention_ms.unwrap_or(Millis::MAX).min(self.config.segment_ms);
+        let idle_ms = self.now.saturating_sub(active.last_written_ms.min(self.local.idle_since_ms));
+
+        // A record may have come a round before it was seen, and the next round would be too late.
+        let lag_max = copy_lag_max(store, self.config).saturating_sub(store.task_interval.saturating_mul(2));
+        let lag = age(self.local.arrivals.oldest_ms().unwrap_or(self.now), self.now);
+
+        idle_ms > idle_max || lag >= lag_max || self.config.local_retention_bytes == Some(0)
     }
 
-    /// The offsets of the next piece: the rest of a sealed segment, if its records are committed and their transactions decided (rule R1).
-    pub fn next_piece(self) -> Option<Range<Offset>> {
-        let first = self.local.uncopied.first().filter(|first| first.is_sealed)?;
-        let is_stable = first.end <= self.local.last_stable_offset || mutated(Mutation::R1Unstable);
-        (is_stable && !self.config.remote_copy_disable)
-            .then(|| self.manifest.end.max(self.local.start)..first.end)
+    /// The offsets of the next piece: one of the `missing` that the log still has, or the rest of a sealed segment. Its records are committed,
+    /// and their transactions decided (rule R1).
+    pub fn next_piece<'p>(self, missing: impl Iterator<Item = &'p Piece>) -> Option<Range<Offset>> {
+        let again = missing
+            .map(|piece| self.manifest.offsets_of(piece))
+            .find(|offsets| offsets.start >= self.local.start);
+        let sealed = self.local.uncopied.first().filter(|first| first.is_sealed);
+        let next = again.or(sealed.map(|first| self.manifest.end.max(self.local.start)..first.end))?;
+
+        let is_stable = next.end <= self.local.last_stable_offset || mutated(Mutation::R1Unstable);
+        (is_stable && !self.config.remote_copy_disable).then_some(next)
     }
+}
+
+/// The time since `since_ms`; zero if that is in the future.
+pub fn age(since_ms: Millis, now: Millis) -> Duration {
+    Duration::from_millis(now.saturating_sub(since_ms).max(0).unsigned_abs())
 }
 
 /// The first offset of a partition in either tier. `None` if only the missing manifest could tell (rule R4).
@@ -145,12 +205,16 @@ pub fn start(manifest: Option<&Manifest>, local_start: Offset) -> Option<Offset>
     }
 }
 
+/// The ranges of offsets after the manifest's start that neither it nor the log has.
+pub fn gaps(manifest: &Manifest, local_start: Offset) -> impl Iterator<Item = Range<Offset>> {
+    let ends = std::iter::once(manifest.start).chain(manifest.pieces.iter().map(|piece| piece.end));
+    let starts = manifest.pieces.iter().map(move |piece| piece.start.min(local_start)).chain([local_start]);
+    ends.zip(starts).map(|(end, start)| end..start).filter(|gap| !gap.is_empty())
+}
+
 /// The offsets that neither tier has, although earlier ones are kept.
 pub fn first_gap(manifest: &Manifest, local_start: Offset) -> Option<Range<Offset>> {
-    let ends = std::iter::once(manifest.start).chain(manifest.pieces.iter().map(|piece| piece.end));
-    let starts = manifest.pieces.iter().map(|piece| piece.start.min(local_start)).chain([local_start]);
-    let mut between = ends.zip(starts).map(|(end, start)| end..start);
-    between.find(|gap| !gap.is_empty()).filter(|_| !manifest.pieces.is_empty())
+    if manifest.pieces.is_empty() { None } else { gaps(manifest, local_start).next() }
 }
 
 /// How a leader's log relates to the bucket (rule R6).
@@ -164,12 +228,21 @@ pub enum Comparison {
     Diverges,
 }
 
-/// Compares a log with these `offsets` and the manifest, by the epoch of the last record that both have.
+/// Compares a log with these `offsets` and the manifest, by the last record that both have: its epoch, and its `batch` in the log.
+/// For `is_restored` see [`Expected`](super::fence::Expected).
 pub fn compare(
     manifest: &Manifest,
     offsets: Range<Offset>,
+    batch: Option<BatchHeader>,
+    is_restored: bool,
     epoch_of: impl Fn(Offset) -> Option<LeaderEpoch>,
 ) -> Comparison {
+    // Epochs do not show a log that went back together with the metadata, because it uses them again.
+    let begins_later = !manifest.pieces.is_empty() && manifest.end < offsets.start;
+    if batch.is_some_and(|batch| manifest.lacks(&batch)) || (is_restored && begins_later) {
+        return Comparison::Diverges;
+    }
+
     let last = Offset::new(offsets.end.min(manifest.end).get() - 1).filter(|last| offsets.contains(last));
     let epochs = last.and_then(|last| epoch_of(last).zip(manifest.epoch_of(last)));
     match epochs {

@@ -29,9 +29,14 @@ pub struct Tier {
 
 impl Tier {
     pub fn new(storage: Arc<RemoteStorage>, topic: TopicId, generation: u32, partition: i32) -> Arc<Self> {
-        let (leader, snapshot_failed_at) = Default::default();
         let prefix = prefix_of(topic, generation, partition);
-        Arc::new(Self { storage, generation, prefix, leader, snapshot_failed_at })
+        Arc::new(Self {
+            storage,
+            generation,
+            prefix,
+            leader: ArcSwapOption::empty(),
+            snapshot_failed_at: Mutex::default(),
+        })
     }
 
     pub const fn generation(&self) -> u32 {

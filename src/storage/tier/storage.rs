@@ -46,7 +46,9 @@ impl RemoteStorage {
             .thread_name("ketcd-tier")
             .enable_all();
         let threads = builder.build().expect("threads can be started");
-        let (runtime, metas_bytes) = (threads.handle().clone(), cache_max_bytes / METAS_PART);
+
+        let runtime = threads.handle().clone();
+        let metas_bytes = cache_max_bytes / METAS_PART;
         Arc::new(Self {
             store: Store::new(config),
             blocks: Cache::new(cache_max_bytes - metas_bytes, runtime.clone()),
@@ -103,9 +105,14 @@ pub(super) struct Transfers {
 
 impl Transfers {
     fn new(concurrent: u32) -> Self {
-        let (throttle, queue) = Default::default();
         let permits = Semaphore::new(concurrent as usize);
-        Self { permits, weight: 1.into(), weight_max: concurrent / 2, throttle, queue }
+        Self {
+            permits,
+            weight: 1.into(),
+            weight_max: concurrent / 2,
+            throttle: SharedThrottle::default(),
+            queue: ().into(),
+        }
     }
 
     /// Runs a transfer beside others. After timeouts fewer run at a time: on a slow link, all would miss their deadlines together.

@@ -1,21 +1,25 @@
 //! The calls to the store. Each has a deadline.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use futures_util::StreamExt as _;
+use futures_util::future::join_all;
 use object_store::path::Path;
-use object_store::{MultipartUpload, ObjectStore, ObjectStoreExt as _, PutPayload};
+use object_store::{ObjectStore as _, ObjectStoreExt as _};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
 use super::backup::{self, Version};
-use super::connect::{Connection, connect};
+use super::connect::lifecycle::Lifecycle;
+use super::connect::{Checksums, Connection, connect, refuses_checksums};
 use super::error::{TierError, TierResult};
+use super::upload::Upload;
 use crate::config::StoreConfig;
 use crate::telemetry::events;
 use crate::types::{TopicId, random, task};
@@ -23,14 +27,15 @@ use crate::types::{TopicId, random, task};
 const MARKERS: &str = "store";
 /// The most concurrent calls. Each needs a socket.
 const CALLS_MAX: usize = 96;
-/// The most concurrent parts of one upload.
-const PARTS_MAX: usize = 2;
+/// The most concurrent deletions of one caller. Not every relative of S3 can delete several objects in a call.
+const DELETIONS_MAX: usize = 16;
 /// The most objects in one call, as in S3.
 const OBJECTS_MAX: usize = 1_000;
 /// After a failure, a client of this age is replaced, because its credentials may have changed.
 const CONNECT_AGAIN: Duration = Duration::from_secs(5);
 
-type Parts<'a> = stream::BoxStream<'a, TierResult<PutPayload>>;
+/// The sizes of objects, by their names.
+pub type Sizes = BTreeMap<String, u64>;
 
 /// The folder of one generation of a topic's tier.
 pub fn prefix_of_generation(topic: TopicId, generation: u32) -> String {
@@ -72,11 +77,14 @@ pub trait Bucket {
 
     async fn get(&self, name: &str) -> TierResult<Bytes>;
 
-    /// The sorted names of all objects below a folder. It shows every write that has succeeded before.
-    async fn list(&self, prefix: &str) -> TierResult<Vec<String>>;
+    /// `None` if there is no such object.
+    async fn size_of(&self, name: &str) -> TierResult<Option<u64>>;
 
-    /// An object that does not exist is no error.
-    async fn delete(&self, names: Vec<String>) -> TierResult;
+    /// All objects below a folder. It shows every write that has succeeded before.
+    async fn list(&self, prefix: &str) -> TierResult<Sizes>;
+
+    /// Takes the objects that it has deleted out of `names`, also if it fails. An object that does not exist is no error.
+    async fn delete(&self, names: &mut Vec<String>) -> TierResult;
 
     /// Fails unless this is the cluster's bucket, and the cluster's metadata is not older than its backup there.
     async fn check(&self) -> TierResult;
@@ -88,6 +96,9 @@ pub struct Store {
     connection: tokio::sync::Mutex<Option<(Arc<Connection>, Instant)>>,
     calls: Semaphore,
     owner: Mutex<Owner>,
+    checksums: Mutex<Checksums>,
+    /// Those of the last connection.
+    warnings: Mutex<Vec<String>>,
     /// Set when the marker is missing. Whatever was written before may be missing too.
     pub was_wrong: AtomicBool,
     /// The bucket had no later metadata than this process. [`Bucket::check`] looks again only when this is cleared.
@@ -106,8 +117,16 @@ pub struct Owner {
 
 impl Store {
     pub fn new(config: StoreConfig) -> Self {
-        let (connection, owner, was_wrong, is_current) = Default::default();
-        Self { config, connection, calls: Semaphore::new(CALLS_MAX), owner, was_wrong, is_current }
+        Self {
+            config,
+            connection: None.into(),
+            calls: Semaphore::new(CALLS_MAX),
+            owner: Mutex::default(),
+            checksums: Mutex::default(),
+            warnings: Mutex::default(),
+            was_wrong: false.into(),
+            is_current: false.into(),
+        }
     }
 
     pub const fn config(&self) -> &StoreConfig {
@@ -122,67 +141,52 @@ impl Store {
         self.owner.lock().is_read_only
     }
 
+    /// What does not work as the settings may suggest, as far as the calls so far have shown.
+    pub fn warnings(&self) -> Vec<String> {
+        self.warnings.lock().clone()
+    }
+
     pub async fn markers(&self) -> TierResult<Vec<Marker>> {
-        let names = self.list(MARKERS).await.map_err(|error| match error {
-            TierError::Missing(_) => TierError::Store("404 Not Found: the bucket does not exist".to_owned()),
-            other => other,
-        })?;
-        Ok(names.iter().filter_map(|name| Marker::parse(name)).collect())
+        Ok(self.list(MARKERS).await?.keys().filter_map(|name| Marker::parse(name)).collect())
+    }
+
+    /// The id of a cluster that has its marker or a backup in the bucket.
+    pub async fn find_cluster(&self) -> TierResult<Option<String>> {
+        if let Some(marker) = self.markers().await?.pop() {
+            return Ok(Some(marker.cluster_id));
+        }
+
+        let backups = self.list(backup::FOLDER).await?;
+        Ok(backups.keys().find_map(|name| backup::cluster_of(name)).map(str::to_owned))
     }
 
     /// The whole names of the folders directly below `prefix`.
     pub async fn folders(&self, prefix: &str) -> TierResult<Vec<String>> {
-        let listed =
-            self.call(prefix, |store, path| async move { store.list_with_delimiter(Some(&path)).await });
-        Ok(listed.await?.common_prefixes.into_iter().map(String::from).collect())
+        let listed = self
+            .call(prefix, |store, path| async move { store.objects.list_with_delimiter(Some(&path)).await });
+        Ok(listed.await.map_err(no_bucket)?.common_prefixes.into_iter().map(String::from).collect())
     }
 
     /// Returns fewer bytes if the object ends before the range does.
     pub async fn get_range(&self, name: &str, range: Range<u64>) -> TierResult<Bytes> {
         let read = self.call(name, |store, path| async move {
-            match store.get_range(&path, range.clone()).await {
-                Err(_) if store.head(&path).await?.size <= range.start => Ok(Bytes::new()),
+            match store.objects.get_range(&path, range.clone()).await {
+                Err(_) if store.objects.head(&path).await?.size <= range.start => Ok(Bytes::new()),
                 read => read,
             }
         });
         read.await
     }
 
-    /// Writes an object. All of its `parts` but the last have the same size, as some stores require.
-    pub async fn put_parts(&self, name: &str, parts: Parts<'_>) -> TierResult {
-        self.check_writable()?;
-        let mut parts = std::pin::pin!(parts.peekable());
-        let first = parts.try_next().await?.unwrap_or_default();
-        if parts.as_mut().peek().await.is_none() {
-            let put = self.call(name, |store, path| async move { store.put(&path, first).await });
-            return put.await.map(drop);
-        }
-        let mut upload =
-            self.call(name, |store, path| async move { store.put_multipart(&path).await }).await?;
-        let sent = self.send(name, &mut *upload, stream::iter([Ok(first)]).chain(parts).boxed()).await;
-        if sent.is_err() {
-            // If this fails too, a lifecycle rule of the bucket removes the parts.
-            let _ = self.call(name, |_, _| upload.abort()).await;
-        }
-        sent
-    }
-
-    async fn send(&self, name: &str, upload: &mut dyn MultipartUpload, mut parts: Parts<'_>) -> TierResult {
-        let mut sending = stream::FuturesUnordered::new();
-        let mut has_more = true;
-        loop {
-            tokio::select! {
-                part = parts.next(), if has_more && sending.len() < PARTS_MAX => match part {
-                    Some(part) => {
-                        let sent = upload.put_part(part?);
-                        sending.push(self.call(name, |_, _| sent));
-                    }
-                    None => has_more = false,
-                },
-                Some(sent) = sending.next() => sent?,
-                else => return self.call(name, |_, _| upload.complete()).await.map(drop),
+    /// What the bucket does with objects by itself, such as with the new one `probe`. `None` unless the store is a relative of S3.
+    pub async fn lifecycle(&self, probe: &str) -> TierResult<Option<Lifecycle>> {
+        let read = self.call(probe, |store, path| async move {
+            match &store.lifecycle {
+                Some(reader) => reader.read(&path).await.map(Some),
+                None => Ok(None),
             }
-        }
+        });
+        read.await
     }
 
     /// Outdated metadata would apply its retention to the bucket, and replace the later backups (rule R7).
@@ -197,21 +201,44 @@ impl Store {
         Ok(())
     }
 
-    fn check_writable(&self) -> TierResult {
+    pub(super) fn check_writable(&self) -> TierResult {
         if self.is_read_only() { Err(TierError::ReadOnly) } else { Ok(()) }
     }
 
+    pub(super) fn sends_checksums(&self) -> bool {
+        matches!(*self.checksums.lock(), Checksums::Sent)
+    }
+
+    /// Stops sending checksums if they are the cause of `error`.
+    pub(super) async fn note_failed_upload(&self, error: &TierError) {
+        if let TierError::Store(cause) = error
+            && refuses_checksums(cause)
+        {
+            let mut connection = self.connection.lock().await;
+            *self.checksums.lock() = Checksums::Refused(cause.clone());
+            *connection = None;
+        }
+    }
+
     /// Makes one call about the object or folder `name`.
-    async fn call<T, F: Future<Output = object_store::Result<T>>>(
+    pub(super) async fn call<T, F: Future<Output = object_store::Result<T>>>(
         &self,
         name: &str,
-        call: impl FnOnce(Arc<dyn ObjectStore>, Path) -> F,
+        call: impl FnOnce(Arc<Connection>, Path) -> F,
     ) -> TierResult<T> {
-        let limit = self.config.request_timeout;
+        self.call_within(self.config.request_timeout, name, call).await
+    }
+
+    pub(super) async fn call_within<T, F: Future<Output = object_store::Result<T>>>(
+        &self,
+        limit: Duration,
+        name: &str,
+        call: impl FnOnce(Arc<Connection>, Path) -> F,
+    ) -> TierResult<T> {
         let called = timeout(limit, async {
             let _permit = self.calls.acquire().await;
             let connection = self.connection().await?;
-            match call(Arc::clone(&connection.objects), path_of(name)).await {
+            match call(Arc::clone(&connection), path_of(name)).await {
                 Ok(value) => Ok(value),
                 Err(object_store::Error::NotFound { .. }) => Err(TierError::Missing(name.to_owned())),
                 Err(error) => {
@@ -230,10 +257,13 @@ impl Store {
         if let Some((connection, _)) = &*known {
             return Ok(Arc::clone(connection));
         }
+
         let config = self.config.clone();
-        let connected = task::spawn_blocking(move || connect(&config)).await;
+        let checksums = self.checksums.lock().clone();
+        let connected = task::spawn_blocking(move || connect(&config, &checksums)).await;
         let connection =
             connected.unwrap_or_else(|panic| Err(panic.to_string())).map_err(TierError::Store)?;
+        self.warnings.lock().clone_from(&connection.warnings);
         Ok(Arc::clone(&known.insert((Arc::new(connection), Instant::now())).0))
     }
 }
@@ -243,57 +273,87 @@ fn path_of(name: &str) -> Path {
     Path::parse(name).unwrap_or_else(|_| name.into())
 }
 
+/// Only a read shows that an object is missing.
+fn no_bucket(error: TierError) -> TierError {
+    match error {
+        TierError::Missing(_) => TierError::Store("404 Not Found: the bucket does not exist".to_owned()),
+        other => other,
+    }
+}
+
 impl Bucket for Store {
     async fn put(&self, name: &str, contents: Bytes) -> TierResult {
-        self.put_parts(name, stream::iter([Ok(contents.into())]).boxed()).await
-    }
-
-    async fn get(&self, name: &str) -> TierResult<Bytes> {
-        self.call(name, |store, path| async move { store.get(&path).await?.bytes().await }).await
-    }
-
-    async fn list(&self, prefix: &str) -> TierResult<Vec<String>> {
-        let (mut names, mut listing) = (Vec::new(), None);
         loop {
-            // Each page has its own deadline.
-            let listing = &mut listing;
-            let page = self.call(prefix, |store, path| async move {
-                let objects = listing.get_or_insert_with(|| store.list(Some(&path)));
-                let mut page = Vec::new();
-                while page.len() < OBJECTS_MAX
-                    && let Some(object) = objects.next().await
-                {
-                    page.push(String::from(object?.location));
-                }
-                Ok(page)
-            });
-            let page = page.await?;
-            let is_last = page.len() < OBJECTS_MAX;
-            names.extend(page);
-            if is_last {
-                names.sort_unstable();
-                return Ok(names);
+            let had_checksums = self.sends_checksums();
+            let mut upload = Upload::new(name.to_owned());
+            upload.push(contents.clone());
+            let Err(error) = upload.finish(self).await else { return Ok(()) };
+
+            upload.abort(self).await;
+            if self.sends_checksums() == had_checksums {
+                return Err(error);
             }
         }
     }
 
-    async fn delete(&self, names: Vec<String>) -> TierResult {
-        self.check_writable()?;
-        // Some stores delete one object at a time.
-        for some in names.chunks(OBJECTS_MAX / 10) {
-            let paths: Vec<_> = some.iter().map(|name| Ok(path_of(name))).collect();
-            let deleted = self.call("", |store, _| async move {
-                let mut results = store.delete_stream(stream::iter(paths).boxed());
-                while let Some(result) = results.next().await {
-                    if !matches!(result, Err(object_store::Error::NotFound { .. })) {
-                        result?;
-                    }
-                }
-                Ok(())
-            });
-            deleted.await?;
+    async fn get(&self, name: &str) -> TierResult<Bytes> {
+        self.call(name, |store, path| async move { store.objects.get(&path).await?.bytes().await }).await
+    }
+
+    async fn size_of(&self, name: &str) -> TierResult<Option<u64>> {
+        match self.call(name, |store, path| async move { store.objects.head(&path).await }).await {
+            Ok(object) => Ok(Some(object.size)),
+            Err(TierError::Missing(_)) => Ok(None),
+            Err(error) => Err(error),
         }
-        Ok(())
+    }
+
+    async fn list(&self, prefix: &str) -> TierResult<Sizes> {
+        let mut sizes = Sizes::new();
+        let mut listing = None;
+        loop {
+            // Each page has its own deadline.
+            let listing = &mut listing;
+            let page = self.call(prefix, |store, path| async move {
+                let objects = listing.get_or_insert_with(|| store.objects.list(Some(&path)));
+                let mut page = Vec::new();
+                while page.len() < OBJECTS_MAX
+                    && let Some(object) = objects.next().await
+                {
+                    page.push(object?);
+                }
+                Ok(page)
+            });
+            let page = page.await.map_err(no_bucket)?;
+
+            let is_last = page.len() < OBJECTS_MAX;
+            sizes.extend(page.into_iter().map(|object| (object.location.into(), object.size)));
+            if is_last {
+                return Ok(sizes);
+            }
+        }
+    }
+
+    async fn delete(&self, names: &mut Vec<String>) -> TierResult {
+        self.check_writable()?;
+
+        let mut outcome = Ok(());
+        while outcome.is_ok() && !names.is_empty() {
+            let some = names.split_off(names.len().saturating_sub(DELETIONS_MAX));
+            let calls = some
+                .iter()
+                .map(|name| self.call(name, |store, path| async move { store.objects.delete(&path).await }));
+            let results = join_all(calls).await;
+
+            for (name, result) in some.into_iter().zip(results) {
+                if let Err(TierError::Store(cause)) = result {
+                    // It is tried last, so that a locked object does not keep the others.
+                    names.insert(0, name);
+                    outcome = Err(TierError::NotDeleted(cause));
+                }
+            }
+        }
+        outcome
     }
 
     async fn check(&self) -> TierResult {

@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 use super::cache::{Cache, Need, Wake};
 use super::plan::{self, Local, Planner};
 use super::{Manifest, Piece, Version};
-use crate::config::TopicConfig;
+use crate::config::{StoreConfig, TopicConfig};
 use crate::log::SegmentSummary;
 use crate::types::Offset;
 
@@ -63,6 +63,39 @@ fn log_keeps_the_records_that_a_gap_in_the_bucket_lacks() {
     assert_eq!(Planner { manifest, local: &local(), config, now: 100 }.local_from(), at(10));
     assert_eq!(plan::first_gap(manifest, at(10)), None);
     assert_eq!(plan::first_gap(manifest, at(30)), Some(at(10)..at(20)));
+}
+
+#[test]
+fn copy_lag_is_limited_by_an_hour_and_the_local_retention_but_takes_twenty_rounds() {
+    let minutes = |local_retention_ms| {
+        let topic = TopicConfig { local_retention_ms, ..TopicConfig::default() };
+        plan::copy_lag_max(&StoreConfig::default(), &topic).as_secs() / 60
+    };
+    assert_eq!([None, Some(1_800_000), Some(5_000)].map(minutes), [60, 30, 10]);
+}
+
+#[test]
+fn segment_with_a_trickle_of_records_rolls_by_their_arrival_and_not_by_their_timestamps() {
+    for last_written_ms in [0, i64::MAX] {
+        let mut local = Local::default();
+        let rolls_at = |minute: &i64| {
+            let now = 1_700_000_000_000 + minute * 60_000;
+            local.uncopied = vec![SegmentSummary {
+                end: at(minute + 1),
+                size_bytes: 1,
+                last_written_ms,
+                is_sealed: false,
+            }];
+            local.arrivals.update(at(0), &local.uncopied, now);
+            local.idle_since_ms = now;
+
+            let config =
+                TopicConfig { local_retention_ms: None, segment_ms: i64::MAX, ..TopicConfig::default() };
+            Planner { manifest: &Manifest::default(), local: &local, config: &config, now }
+                .should_roll(&StoreConfig::default())
+        };
+        assert_eq!((0..100).find(rolls_at), Some(59));
+    }
 }
 
 #[test]

@@ -32,8 +32,15 @@ keys! {
         cache_bytes: Option<usize> = "remote.storage.cache.bytes (long >=1 ketcd)", |bytes| bytes.unless(|bytes| bytes == 0);
         /// Interval between checks for segments to copy to the store, and for local and remote ones to delete.
         task_interval: Duration = "remote.log.manager.task.interval.ms = 30000 (long >=1 low)";
+        /// Maximum time until a record of a tiered topic is copied to the store: its segment closes then. A shorter local.retention.ms
+        /// applies instead. The time is at least twenty times remote.log.manager.task.interval.ms.
+        copy_lag_max: Duration = "remote.storage.copy.lag.max.ms = 3600000 (long >=1 ketcd)";
         /// Interval between copies of the groups' offsets to the store, for a restore.
         backup_interval: Duration = "remote.storage.backup.interval.ms = 60000 (int >=1 ketcd)";
+        /// Small topics that are not tiered, whose records are part of the backup in the store.
+        backup_topics: Vec<String> = "remote.storage.backup.topics = _schemas (list ketcd see=remote.storage.backup.max.bytes)";
+        /// Maximum size of a partition of remote.storage.backup.topics. A larger one keeps its last backup, and health warns.
+        backup_max_bytes: u64 = "remote.storage.backup.max.bytes = 33554432 (int >=1 ketcd see=remote.storage.backup.topics)";
     }
 }
 

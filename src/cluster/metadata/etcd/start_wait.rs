@@ -54,7 +54,12 @@ impl StartWait {
         let is_lost = error.is_empty_etcd() && self.limit == Duration::MAX;
         let needs_restore = is_lost
             || error.is_older_etcd()
-            || matches!(error, MetadataError::BeingReplaced | MetadataError::RefusedByOther);
+            || matches!(
+                error,
+                MetadataError::BeingReplaced
+                    | MetadataError::RefusedByOther
+                    | MetadataError::ClusterInBucket { .. }
+            );
         let waits = is_retriable || (self.waits_for_operator && needs_restore);
         if !waits {
             return Err(error);

@@ -112,6 +112,9 @@ impl fmt::Display for Key {
             Self::Config(ConfigEntity::RestoredOffsets(index, part)) => {
                 write!(f, "config/restored-offsets/{index}/{part}")
             }
+            Self::Config(ConfigEntity::RestoredStartOffsets(index, part)) => {
+                write!(f, "config/restored-start-offsets/{index}/{part}")
+            }
             Self::Config(ConfigEntity::RemoteStore) => f.write_str("config/tiers/store"),
             Self::Config(ConfigEntity::Token(id)) => write!(f, "config/tokens/{}", encode(id)),
             Self::Config(ConfigEntity::Applied(owner)) => write!(f, "config/applied/{}", encode(owner)),
@@ -154,6 +157,9 @@ fn parse(text: &str) -> Option<Key> {
         ["config", "quotas", ref path @ ..] => Key::Config(ConfigEntity::Quota(quota_entity(path)?)),
         ["config", "restored-offsets", index, part] => {
             Key::Config(ConfigEntity::RestoredOffsets(number(index)?, number(part)?))
+        }
+        ["config", "restored-start-offsets", index, part] => {
+            Key::Config(ConfigEntity::RestoredStartOffsets(number(index)?, number(part)?))
         }
         ["config", kind, name] => Key::Config(match kind {
             "topics" => ConfigEntity::Topic(TopicName::new(&decode(name)?).ok()?),

@@ -58,8 +58,16 @@ pub enum ConfigEntity {
     RemoteStore,
     /// Committed offsets that a restore from a bucket leaves for their coordinator: the partition of the offsets topic, and a number.
     RestoredOffsets(i32, u32),
+    /// The same for the start offsets of share groups, by the partition of their state topic.
+    RestoredStartOffsets(i32, u32),
     /// Clients with quotas. This must stay the last variant: see [`ClusterImage::quotas`](crate::metadata::image::ClusterImage::quotas).
     Quota(QuotaEntity),
+}
+
+impl ConfigEntity {
+    pub const fn has_restored_offsets(&self) -> bool {
+        matches!(self, Self::RestoredOffsets(..) | Self::RestoredStartOffsets(..))
+    }
 }
 
 impl fmt::Display for ConfigEntity {
@@ -74,7 +82,9 @@ impl fmt::Display for ConfigEntity {
             Self::Token(_) => f.write_str("a delegation token"),
             Self::Applied(owner) => write!(f, "what was applied for {owner}"),
             Self::Tier(topic) => write!(f, "the remote tier of topic {topic}"),
-            Self::RestoredOffsets(..) => f.write_str("restored offsets of groups"),
+            Self::RestoredOffsets(..) | Self::RestoredStartOffsets(..) => {
+                f.write_str("restored offsets of groups")
+            }
             Self::RemoteStore => f.write_str("the remote store"),
             Self::Quota(entity) => write!(f, "quotas of {entity}"),
         }

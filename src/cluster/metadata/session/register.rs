@@ -194,6 +194,12 @@ impl Registrar {
         if let Some(expected) = expected.clone().filter(|_| !self.options.accept_rollback) {
             return Err(MetadataError::ClusterIdMismatch { expected, found: "none".into() });
         }
+        if expected.is_none()
+            && let Some(check) = &self.options.check_new_cluster
+        {
+            check().await?;
+        }
+
         let now = self.options.clock.now_ms();
         let has_lost = expected.is_some();
         let mut value = ClusterValue::new(expected.unwrap_or_else(|| encode_uuid(random::uuid())), now);

@@ -40,6 +40,7 @@ pub use self::any::AnyCoordinator;
 pub use self::coordinator::{Coordinator, OwnedPartition};
 pub use self::log::{CoordinatorLog, ShardLogError};
 pub use self::options::{InternalTopic, RuntimeOptions};
+pub use self::partitioner::partition_of;
 pub(crate) use self::shard::ask;
 pub use self::shard::{
     Context, CoordinatorResult, IntoCommand, LogRecord, Now, Shard, Ticket, TransactionPart,

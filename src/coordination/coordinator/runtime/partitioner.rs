@@ -1,7 +1,7 @@
 //! The partition of a key, such as a group id: Kafka's partitioner, so that tools compute the same partition.
 
 /// `Utils.abs(key.hashCode()) % partitions`.
-pub(super) fn partition_of(key: &str, partitions: i32) -> i32 {
+pub fn partition_of(key: &str, partitions: i32) -> i32 {
     let hash =
         key.encode_utf16().fold(0i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)));
     hash.checked_abs().unwrap_or(0) % partitions.max(1)

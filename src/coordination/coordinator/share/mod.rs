@@ -13,7 +13,7 @@ mod coordinator;
 pub mod dead_letters;
 pub mod partition;
 pub mod progress;
-mod records;
+pub(super) mod records;
 pub mod shard;
 #[cfg(test)]
 mod tests;

@@ -20,7 +20,7 @@ use crate::types::{Millis, Producer, ProducerId};
 type Context<'a> = runtime::Context<'a, ShareShard>;
 
 /// The leader epoch of a state that no leader has loaded.
-const NO_LEADER: i32 = -1;
+pub(in crate::coordinator) const NO_LEADER: i32 = -1;
 
 #[derive(Debug, Clone)]
 pub enum Command {
@@ -148,6 +148,11 @@ impl ShareShard {
     pub fn progress(&self) -> impl Iterator<Item = (&ShareKey, &Progress)> {
         let all = self.states.iter().map(|(key, state)| (key, &state.progress));
         all.filter(|(_, progress)| progress.start() != NO_START)
+    }
+
+    /// The start offsets of all states, for a backup.
+    pub fn start_offsets(&self) -> impl Iterator<Item = (&ShareKey, i64)> {
+        self.states.iter().map(|(key, state)| (key, state.progress.start()))
     }
 
     /// The states that have dead letters, or a start offset that the present leader of their partition has not compared with its log. A log

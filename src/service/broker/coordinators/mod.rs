@@ -18,9 +18,9 @@ use super::context::BrokerContext;
 use super::errors::ApiError;
 use super::peers::Peers;
 use crate::config::BrokerConfig;
-use crate::coordinator::group::offsets::backup::RestoredOffsets;
+use crate::coordinator::group::GroupCoordinator;
 use crate::coordinator::group::shard::GroupShard;
-use crate::coordinator::group::{GroupCoordinator, OFFSETS_TOPIC};
+use crate::coordinator::restored::RestoredOffsets;
 use crate::coordinator::runtime::{AnyCoordinator, CoordinatorLog, OwnedPartition, RunTask, ShardLogError};
 use crate::coordinator::share::ShareCoordinator;
 use crate::coordinator::share::shard::ShareShard;
@@ -84,7 +84,7 @@ impl Coordinators {
             let led = held.iter().flat_map(|topic| topic.partitions()).filter_map(|partition| {
                 let Role::Leader { epoch } = partition.role() else { return None };
                 let index = partition.name().partition;
-                let restored = RestoredOffsets::of(image, index).filter(|_| name == OFFSETS_TOPIC);
+                let restored = RestoredOffsets::of(image, name, index);
                 let pending =
                     restored.map(|offsets| Pending { offsets, epoch, now: self.cx.clock.latest_ms() });
                 Some(OwnedPartition {

@@ -1,4 +1,4 @@
-//! Appends the offsets that a restore from a bucket has left in etcd to the offsets topic, before the coordinator loads it.
+//! Appends the offsets that a restore from a bucket has left in etcd to a coordinator's topic, before the coordinator loads it.
 //!
 //! The n-th offset becomes the n-th record of the log. So a new leader continues where the last one stopped, and no offset is appended
 //! twice. A log that was not lost has had a record for each of them, and gets none.
@@ -8,8 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::{LeaderLog, refused, unusable};
-use crate::coordinator::group::offsets::backup::{RestoredOffsets, SavedOffset};
-use crate::coordinator::runtime::{CoordinatorLog as _, LogRecord as _, ShardLogError};
+use crate::coordinator::restored::{RestoredOffsets, RestoredRecord};
+use crate::coordinator::runtime::{CoordinatorLog as _, ShardLogError};
 use crate::protocol::records::{BatchBuilder, NewRecord};
 use crate::types::{LeaderEpoch, Millis};
 
@@ -30,7 +30,7 @@ impl Pending {
     /// Appends the offsets that the log lacks.
     pub async fn append_to(self, log: LeaderLog) -> Result<(), ShardLogError> {
         log.ready().await?;
-        let offsets = self.offsets.offsets();
+        let offsets = self.offsets.records();
         let missing = || offsets.get(usize::try_from(log.end_offset().get()).ok()?..);
         while let Some(missing) = missing().filter(|missing| !missing.is_empty()) {
             log.partition.check_leader(Some(self.epoch)).map_err(|error| refused(&error, self.epoch))?;
@@ -45,10 +45,10 @@ impl Pending {
     }
 }
 
-fn first_batch(offsets: &[SavedOffset], now: Millis, size_bytes: usize) -> Result<Bytes, ShardLogError> {
+fn first_batch(offsets: &[RestoredRecord], now: Millis, size_bytes: usize) -> Result<Bytes, ShardLogError> {
     let mut builder = BatchBuilder::new();
     for offset in offsets {
-        let (key, value) = offset.record(now).encode();
+        let (key, value) = offset.clone().encode(now);
         let record = NewRecord { timestamp: now, key: Some(&key), value: value.as_deref(), headers: &[] };
         builder.push(record).map_err(unusable)?;
         if builder.size_bytes() >= size_bytes {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::log::{Diverged, RemovalReason};
+use crate::log::{AppendError, Diverged, RemovalReason, Unusable};
 use crate::protocol::error::ErrorCode;
 use crate::protocol::messages::fetch_response::{EpochEndOffset, FetchedPartition};
 use crate::protocol::records::batch;
@@ -100,7 +100,11 @@ pub fn apply(
         return failed(FetchFailure::InvalidResponse("uncommitted offsets are missing"));
     }
     partition.append_as_follower(records, follows.epoch).map(move |appended| {
-        if appended.is_ok() {
+        // Only the leader's start frees a disk that is full of evicted records.
+        if matches!(
+            appended,
+            Ok(()) | Err(PartitionError::Append(AppendError::Unusable(Unusable::DiskFull { .. })))
+        ) {
             drop(update_offsets());
         }
         appended.map_err(FetchFailure::from)
@@ -212,7 +216,8 @@ fn restart(partition: &Arc<Partition>, epoch: LeaderEpoch, at: Offset) -> Respon
             .follow(epoch, |log| log.restart_at(at, reason))
             .map(|done| done.map_err(FetchFailure::from));
     };
-    let (partition, position) = (Arc::clone(partition), partition.position());
+    let position = partition.position();
+    let partition = Arc::clone(partition);
     MaybeFuture::Pending(Box::pin(async move {
         let snapshot = tier.producer_snapshot(at).await;
         // Another fetcher may have taken the partition over meanwhile.

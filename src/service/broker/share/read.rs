@@ -173,11 +173,7 @@ async fn read(
 }
 
 fn log_batch(header: &BatchHeader, aborted: &[AbortedTransaction]) -> LogBatch {
-    let has_it = |transaction: &AbortedTransaction| {
-        transaction.producer_id == header.producer_id
-            && (transaction.first_offset..transaction.last_offset).contains(&header.base_offset)
-    };
-    let is_aborted = header.is_transactional() && aborted.iter().any(has_it);
+    let is_aborted = aborted.iter().any(|transaction| transaction.has(header));
     LogBatch {
         offsets: header.base_offset..header.next_offset(),
         is_deliverable: header.record_count > 0 && !header.is_control() && !is_aborted,

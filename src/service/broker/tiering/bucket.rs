@@ -21,9 +21,14 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 /// Keeps the last `failure` for health. Makes no call while there is nothing to do.
 pub(super) async fn run(cx: &BrokerContext, store: &Store, failure: &Mutex<Option<Failure>>) {
+    if store.config().url.is_none() {
+        return;
+    }
+
     let mut images = ImageUpdates::new(cx, cx.stopping.clone());
-    let (mut checked, mut pause) = (None, None);
-    while let Some(image) = images.next(pause).await.filter(|_| store.config().url.is_some()) {
+    let mut checked = None;
+    let mut pause = None;
+    while let Some(image) = images.next(pause).await {
         let began = cx.clock.elapsed();
         // The store has its marker when the image is applied.
         let _ = cx.wait_until_applied(image.revision, PAUSE).await;
@@ -39,8 +44,8 @@ pub(super) async fn run(cx: &BrokerContext, store: &Store, failure: &Mutex<Optio
                 outcome = outcome.and(empty(cx, store, topic, generation).await);
             }
         }
-        let since = failure.lock().as_ref().map_or(began, |failure| failure.since);
-        *failure.lock() = outcome.err().map(|error| Failure { error, since });
+        Failure::note(&mut failure.lock(), outcome.err(), began);
+
         pause = (checked.is_none() || image.tiers_to_empty().next().is_some()).then_some(Duration::ZERO);
         if pause.is_some() {
             images.rest(PAUSE).await;
@@ -50,7 +55,8 @@ pub(super) async fn run(cx: &BrokerContext, store: &Store, failure: &Mutex<Optio
 
 /// Fails unless the bucket is this cluster's, or becomes that now.
 async fn check(cx: &BrokerContext, store: &Store, image: &ClusterImage, may_write: bool) -> TierResult {
-    let (expected, found) = (marker(image), store.markers().await?);
+    let expected = marker(image);
+    let found = store.markers().await?;
     if expected.as_ref().is_some_and(|expected| found.contains(expected)) {
         return store.check().await;
     }
@@ -82,13 +88,13 @@ async fn empty(cx: &BrokerContext, store: &Store, topic: TopicId, generation: u3
     store.check().await?;
     let mut names = Vec::new();
     for earlier in 0..generation {
-        names.extend(store.list(&prefix_of_generation(topic, earlier)).await?);
+        names.extend(store.list(&prefix_of_generation(topic, earlier)).await?.into_keys());
     }
     if !names.is_empty() {
         info!(%topic, objects = names.len(), "deleting objects that a topic has given up");
         Permit::new(&topic, &RemovalReason::TierEnded { generation }, &(0..UNKNOWN_END))
             .map_err(ReadError::from)?;
-        return store.delete(names).await;
+        return store.delete(&mut names).await;
     }
     let is_gone = cx.image().is_gone(topic);
     // If the write to etcd fails, the next round tries again.

@@ -9,7 +9,7 @@ use crate::broker::context::BrokerContext;
 use crate::broker::context::health::LASTING;
 use crate::client::reports::{ProblemKind, WarningKind};
 use crate::metadata::image::{ClusterImage, SelectedTopics};
-use crate::tier::{Failure, Status, TierError, TierLeader};
+use crate::tier::{Failure, Loss, Status, Store, TierError, TierLeader, plan};
 use crate::types::TopicPartition;
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -28,7 +28,7 @@ struct Led {
 }
 
 /// `of_bucket`: the failure of [`super::bucket`].
-pub(super) async fn run(cx: &BrokerContext, of_bucket: &Mutex<Option<Failure>>) {
+pub(super) async fn run(cx: &BrokerContext, store: &Store, of_bucket: &Mutex<Option<Failure>>) {
     let mut tiered = SelectedTopics::new(ClusterImage::is_tiered);
     loop {
         let image = cx.image();
@@ -37,7 +37,17 @@ pub(super) async fn run(cx: &BrokerContext, of_bucket: &Mutex<Option<Failure>>) 
             let leaders = topic.partitions().filter_map(|it| Some((it.name().clone(), it.tier()?.leader()?)));
             led.extend(leaders.map(|(name, leader)| Led { name, status: leader.status(), leader }));
         }
-        cx.health.set_problem(ProblemKind::RemoteStorageFailing, failing(cx, &led, of_bucket.lock().clone()));
+
+        // While a rolling restart adds the bucket, the controller may still lack it.
+        let mut of_bucket = of_bucket.lock().clone().filter(|failure| lasts(cx, failure));
+        let is_unmarked =
+            of_bucket.take_if(|failure| matches!(failure.error, TierError::NotMarked)).is_some();
+
+        cx.health.set_problem(
+            ProblemKind::RemoteStorageFailing,
+            failing(cx, &led, of_bucket).or_else(|| not_restored(cx, &image)),
+        );
+        cx.health.set_warning(WarningKind::RemoteStorageSetup, setup(store, is_unmarked));
         cx.health.set_problem(ProblemKind::RemoteRecordsUnreadable, unreadable(&led));
         cx.health.set_lasting_warning(WarningKind::RemoteCopyBehind, behind(cx, &led));
         cx.health.set_lasting_warning(WarningKind::RemotePiecesMany, many_pieces(&led));
@@ -47,32 +57,40 @@ pub(super) async fn run(cx: &BrokerContext, of_bucket: &Mutex<Option<Failure>>) 
     }
 }
 
+fn lasts(cx: &BrokerContext, failure: &Failure) -> bool {
+    cx.clock.elapsed() >= failure.since + LASTING
+}
+
 fn failing(cx: &BrokerContext, led: &[Led], of_bucket: Option<Failure>) -> Found {
-    let lasts = |failure: &&Failure| cx.clock.elapsed() >= failure.since + LASTING;
     let failed = led.iter().filter_map(|one| {
         let of_read =
-            one.status.unreadable.iter().map(|(_, failure)| failure).filter(|it| !it.error.is_loss());
-        Some((one, one.status.failure.iter().chain(of_read).find(lasts)?))
+            one.status.failed_read.iter().map(|read| &read.failure).filter(|it| !it.error.is_loss());
+        Some((one, one.status.failure.iter().chain(of_read).find(|failure| lasts(cx, failure))?))
     });
     let failed: Vec<_> = failed.collect();
-    // It says more than the failures that follow from it.
-    let of_bucket = of_bucket.as_ref().filter(lasts);
     let Some((first, failure)) = failed.first() else {
         let error = &of_bucket?.error;
         return Some((1, format!("remote storage cannot be used ({error}): {}", error.repair())));
     };
+
     let waiting = match failed.iter().filter(|(one, _)| !one.leader.has_begun()).count() {
         0 => String::new(),
         count => {
             format!("; {count} of them are not served, because their logs may lack records of the bucket")
         }
     };
-    let (count, error) = (failed.len(), &of_bucket.unwrap_or(failure).error);
+    // It says more than the failures that follow from it.
+    let error = &of_bucket.as_ref().unwrap_or(failure).error;
+    let repair = match first.leader.loss() {
+        Some(loss) if error.is_loss() => repair_of(&first.name, &loss),
+        _ => error.repair().to_owned(),
+    };
+
+    let count = failed.len();
     let text = format!(
-        "remote storage fails for {count} partitions, the first is {} ({error}){waiting}{}: {}",
+        "remote storage fails for {count} partitions, the first is {} ({error}){waiting}{}: {repair}",
         first.name,
         oldest(cx, failed.iter().map(|(one, _)| *one)),
-        error.repair()
     );
     Some((count, text))
 }
@@ -81,35 +99,76 @@ fn oldest<'a>(cx: &BrokerContext, partitions: impl Iterator<Item = &'a Led>) -> 
     let Some(oldest_ms) = partitions.filter_map(|one| one.status.oldest_uncopied_ms).min() else {
         return String::new();
     };
-    let age = Duration::from_secs(cx.clock.now_ms().saturating_sub(oldest_ms).max(0).unsigned_abs() / 1_000);
+    let age = Duration::from_secs(plan::age(oldest_ms, cx.clock.now_ms()).as_secs());
     format!("; the oldest record that is not copied is {} old", humantime::format_duration(age))
 }
 
-fn unreadable(led: &[Led]) -> Found {
-    let mut lost = led.iter().filter_map(|Led { name, status, .. }| {
-        let damaged = status.unreadable.clone().map(|(offsets, failure)| (offsets, failure.error));
-        let gap = status.gap.clone().map(|gap| (gap.clone(), TierError::Gap(gap.end)));
-        Some((name, damaged.filter(|(_, error)| error.is_loss()).or(gap)?))
+fn not_restored(cx: &BrokerContext, image: &ClusterImage) -> Found {
+    let mut failed = image.restored_logs().filter_map(|(topic, index, _)| {
+        let partition = cx.partitions.topic_by_id(topic)?.partition(index).cloned()?;
+        partition.check_leader(None).ok()?;
+        let failure = partition.log_restore()?.failure().filter(|failure| lasts(cx, failure))?;
+        Some((partition, failure.error))
     });
-    let (name, (offsets, error)) = lost.next()?;
-    let (count, TopicPartition { topic, partition }) = (lost.count() + 1, name);
+
+    let (first, error) = failed.next()?;
+    let count = failed.count() + 1;
     let text = format!(
-        "records of {count} partitions cannot be read from the bucket, the first are {name} from offset {} ({error}): bring the object \
-         back from a copy of the bucket, or give up these records and all earlier ones: ketcd topic trim {topic} --partition {partition} --before {}",
-        offsets.start, offsets.end
+        "{count} restored partitions are not served until they have their backup, the first is {} ({error}): {}",
+        first.name(),
+        error.repair()
     );
     Some((count, text))
+}
+
+fn setup(store: &Store, is_unmarked: bool) -> Found {
+    let mut warnings = store.warnings();
+    if is_unmarked {
+        warnings.push("the bucket is not used until the controller has it too: give all brokers the same remote.storage.url".to_owned());
+    }
+    (!warnings.is_empty()).then(|| (warnings.len(), warnings.join("; ")))
+}
+
+/// A partition without a manifest is in [`failing`].
+fn unreadable(led: &[Led]) -> Found {
+    let loaded = led.iter().filter(|one| one.leader.manifest().is_some());
+    let mut lost = loaded.filter_map(|one| Some((&one.name, one.leader.loss()?)));
+
+    let (name, loss) = lost.next()?;
+    let count = lost.count() + 1;
+    let text = format!(
+        "records of {count} partitions cannot be read from the bucket, the first are {name} from offset {} ({}): {}",
+        loss.offsets.start,
+        loss.error,
+        repair_of(name, &loss)
+    );
+    Some((count, text))
+}
+
+fn repair_of(TopicPartition { topic, partition }: &TopicPartition, Loss { offsets, error }: &Loss) -> String {
+    if error.is_damaged_manifest() {
+        return error.repair().to_owned();
+    }
+
+    let first = offsets.start.get();
+    let last = first.max(offsets.end.get() - 1);
+    let command = format!("ketcd topic trim {topic} --partition {partition} --unreadable {first}-{last}");
+    format!("{}, or give up just the records that cannot be read: {command}", error.repair())
 }
 
 fn behind(cx: &BrokerContext, led: &[Led]) -> Found {
     let store = &cx.broker_config().store;
     let limit = store.request_timeout.saturating_mul(BEHIND_TIMEOUTS).saturating_add(store.task_interval);
     let is_late = |(_, since)| cx.clock.elapsed().saturating_sub(since) > limit;
-    let working = led.iter().filter(|one| one.status.failure.is_none());
-    let behind: Vec<_> = working.filter(|one| one.status.backlog.is_some_and(is_late)).collect();
+    let is_behind = |one: &&Led| {
+        let has_backlog = one.status.failure.is_none() && one.status.backlog.is_some_and(is_late);
+        has_backlog || one.leader.copy_lag() > one.leader.copy_lag_max().saturating_mul(2)
+    };
+
+    let behind: Vec<_> = led.iter().filter(is_behind).collect();
     let text = format!(
-        "the copying of {} partitions to the bucket is behind, so their disks fill, the first is {}{}: look for a slow store, a low \
-         remote.log.manager.copy.max.bytes.per.second, or a transaction that stays open",
+        "the copying of {} partitions to the bucket is behind, so their disks fill and a restore would lack more records, the first is \
+         {}{}: look for a slow store, a low remote.log.manager.copy.max.bytes.per.second, or a transaction that stays open",
         behind.len(),
         behind.first()?.name,
         oldest(cx, behind.iter().copied())
@@ -120,7 +179,8 @@ fn behind(cx: &BrokerContext, led: &[Led]) -> Found {
 fn many_pieces(led: &[Led]) -> Found {
     let mut large =
         led.iter().filter(|one| one.leader.manifest().is_some_and(|it| it.pieces.len() >= PIECES_MAX));
-    let (first, count) = (&large.next()?.name, large.count() + 1);
+    let first = &large.next()?.name;
+    let count = large.count() + 1;
     let text = format!(
         "{count} partitions have {PIECES_MAX} or more pieces in the bucket, the first is {first}, and each new leader loads the list of all: \
          raise segment.bytes and segment.ms, or lower the retention"

@@ -10,7 +10,8 @@ use super::context::partitions::Topic;
 use crate::client::reports::{RemoteExtent, TierReport};
 use crate::metadata::image::{ClusterImage, TopicImage};
 use crate::replication::Partition;
-use crate::tier::backup::Version;
+use crate::tier::backup::{self, Version};
+use crate::tier::log_backup::LogRestore;
 use crate::tier::{Bucket as _, Marker, Owner, RemoteStorage, Tier, TierResult, prefix_of_generation};
 use crate::types::memory::MemoryPool;
 use crate::types::{TopicId, task};
@@ -28,15 +29,20 @@ impl Tiering {
     /// Starts tiered storage at the first call. Without `remote.storage.url` all calls to the store fail, and health says why.
     pub fn storage(&self) -> &Arc<RemoteStorage> {
         self.storage.get_or_init(|| {
-            let (cx, keys) = (&self.cx, self.cx.broker_config());
+            let cx = Arc::clone(&self.cx);
+            let keys = cx.broker_config();
             let cache_bytes =
                 keys.store.cache_bytes.unwrap_or(MemoryPool::RemoteCache.of(keys.memory_limit_bytes));
             let storage = RemoteStorage::start(keys.store.clone(), cache_bytes, cx.clock.clone());
-            let (cx, shared) = (Arc::clone(cx), Arc::clone(&storage));
+
+            let shared = Arc::clone(&storage);
             task::spawn_on(&storage.runtime, async move {
                 let failure = Default::default();
                 let both = async {
-                    tokio::join!(bucket::run(&cx, &shared.store, &failure), health::run(&cx, &failure))
+                    tokio::join!(
+                        bucket::run(&cx, &shared.store, &failure),
+                        health::run(&cx, &shared.store, &failure)
+                    )
                 };
                 cx.stopping.run_until_cancelled(both).await;
             });
@@ -52,8 +58,8 @@ impl Tiering {
     /// Whether the bucket has a folder of `topic` in its present generation.
     pub(super) async fn has_folder(&self, image: &ClusterImage, topic: TopicId) -> TierResult<bool> {
         let Some(storage) = self.started() else { return Ok(false) };
-        let (shared, prefix) =
-            (Arc::clone(storage), prefix_of_generation(topic, image.tier_generation(topic)));
+        let shared = Arc::clone(storage);
+        let prefix = prefix_of_generation(topic, image.tier_generation(topic));
         let look = async move {
             shared.store.check().await?;
             Ok(!shared.store.folders(&prefix).await?.is_empty())
@@ -65,9 +71,17 @@ impl Tiering {
     pub(super) fn configure(&self, image: &ClusterImage) {
         if self.cx.broker_config().store.url.is_some() {
             let storage = self.storage();
-            let (at, is_read_only) = (image.last_backup(), image.is_store_read_only());
-            let last_backup = Version(at.generation, [at.restored_revision, at.revision, i64::MAX]);
-            storage.store.set_owner(Owner { marker: marker(image), is_read_only, last_backup });
+            let at = image.last_backup();
+            let last_backup = Version {
+                restore_generation: at.generation,
+                position: [at.restored_revision, at.revision],
+                attempt: i64::MAX,
+            };
+            storage.store.set_owner(Owner {
+                marker: marker(image),
+                is_read_only: image.is_store_read_only(),
+                last_backup,
+            });
             storage.set_limits(&self.cx.config.remote_limits(&self.cx.dynamic(image)));
         }
     }
@@ -83,6 +97,19 @@ impl Tiering {
             };
             partition.set_tier(generation.map(new));
         }
+        self.attach_backups(image, topic, held);
+    }
+
+    /// Gives restored partitions the backups of their logs.
+    fn attach_backups(&self, image: &ClusterImage, topic: &TopicImage, held: &Topic) {
+        for (_, index, end) in image.restored_logs().filter(|(id, ..)| *id == topic.id) {
+            if let Some(partition) = held.partition(index)
+                && partition.log_restore().is_none_or(|restore| restore.end != end)
+            {
+                let folder = backup::log_folder(&image.cluster_id, topic.id, index);
+                partition.set_log_restore(LogRestore::new(Arc::clone(self.storage()), folder, end));
+            }
+        }
     }
 }
 
@@ -97,7 +124,8 @@ pub fn reports(topic: &Topic) -> Vec<TierReport> {
 
 fn report(partition: &Partition) -> Option<TierReport> {
     let leader = partition.tier()?.leader()?;
-    let (status, start) = (leader.status(), partition.start_or_zero());
+    let status = leader.status();
+    let start = partition.start_or_zero();
     Some(TierReport {
         partition: partition.name().partition,
         local_start: partition.log().log_start_offset(),
@@ -110,5 +138,6 @@ fn report(partition: &Partition) -> Option<TierReport> {
         }),
         uncopied_bytes: status.uncopied_bytes,
         oldest_uncopied_ms: status.oldest_uncopied_ms,
+        copy_lag_ms: leader.copy_lag().as_millis().try_into().unwrap_or(i64::MAX),
     })
 }

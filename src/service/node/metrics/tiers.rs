@@ -18,13 +18,18 @@ pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
         let oldest = tiers.iter().filter_map(|tier| tier.oldest_uncopied_ms).fold(now, i64::min);
         (*topic, now.saturating_sub(oldest) as f64 / 1000.0)
     });
+    let lags = tiered.iter().map(|(topic, tiers)| {
+        (*topic, tiers.iter().map(|tier| tier.copy_lag_ms).fold(0, i64::max) as f64 / 1000.0)
+    });
     report! { scrape =>
         /// Bytes of record batches in the bucket (kafka.server:type=BrokerTopicMetrics,name=RemoteLogSizeBytes)
         gauge ketcd_remote_size_bytes each sums(|tier| tier.remote.map_or(0, |remote| remote.size_bytes));
         /// Bytes that are not in the bucket yet, also those of active segments
         gauge ketcd_remote_uncopied_bytes each sums(|tier| tier.uncopied_bytes);
-        /// Age of the oldest record that is not in the bucket yet
+        /// Age of the oldest record that is not in the bucket yet, by its timestamp
         gauge ketcd_remote_oldest_uncopied_seconds each ages;
+        /// Time for which that record has waited on its leader, which remote.storage.copy.lag.max.ms limits
+        gauge ketcd_remote_copy_lag_seconds each lags;
         /// Memory that downloaded records hold
         gauge ketcd_remote_cache_bytes = storage.cache_bytes();
         /// The limit of that memory

@@ -70,8 +70,8 @@ fn report_logs(scrape: &mut Scrape<'_>, held: &[(&Partition, String)]) {
     report! { scrape =>
         /// Bytes of a log here (kafka.log:type=Log,name=Size)
         gauge ketcd_partition_size_bytes each each(|one| one.log().size_bytes() as f64);
-        /// Log start offset of a replica (kafka.log:type=Log,name=LogStartOffset)
-        gauge ketcd_partition_start_offset each each(|one| one.log().log_start_offset().get() as f64);
+        /// Log start offset of a replica; of a tiered topic with the bucket, and 0 unless it leads (kafka.log:type=Log,name=LogStartOffset)
+        gauge ketcd_partition_start_offset each each(|one| one.start_or_zero().get() as f64);
         /// Log end offset of a replica (kafka.log:type=Log,name=LogEndOffset)
         gauge ketcd_partition_end_offset each each(|one| one.log().log_end_offset().get() as f64);
     }

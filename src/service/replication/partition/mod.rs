@@ -1,6 +1,7 @@
 //! One partition of this broker: its log, its role, and the code that connects them. [`leading`] has the leader's part, [`following`]
 //! the follower's.
 
+mod backup;
 mod error;
 mod following;
 mod leading;
@@ -33,6 +34,7 @@ use super::leader::{HandOver, Leader, UnsettledChange};
 use super::offline::OfflineReason;
 use super::traffic::Traffic;
 use crate::log::{AppendInfo, Log, Missing};
+use crate::tier::log_backup::LogRestore;
 use crate::tier::{Tier, TierLeader};
 use crate::types::mutation::{Mutation, mutated};
 use crate::types::{BrokerId, Clock, LeaderEpoch, Offset, PartitionEpoch, TopicId, TopicPartition};
@@ -90,6 +92,7 @@ pub struct Partition {
     topic_id: TopicId,
     log: Arc<Log>,
     tier: ArcSwapOption<Tier>,
+    log_restore: ArcSwapOption<LogRestore>,
     clock: Clock,
     /// Lock order: this one, then the log's locks, then `active`, then those of the waiting requests.
     assigned: RwLock<Assigned>,
@@ -159,6 +162,8 @@ struct Start {
     leads: Option<Box<Applied>>,
     /// The role begins only when the log continues the manifest of this one (rule R6).
     waits_for: Option<Arc<TierLeader>>,
+    /// The role begins only when the log has the records of this backup.
+    restores: Option<Arc<LogRestore>>,
 }
 
 impl Partition {
@@ -191,6 +196,7 @@ impl Partition {
                 topic_id,
                 log,
                 tier: ArcSwapOption::empty(),
+                log_restore: ArcSwapOption::empty(),
                 clock,
                 assigned: RwLock::new(Assigned {
                     role: Role::NotLeader { leader: None, epoch: LeaderEpoch(-1) },

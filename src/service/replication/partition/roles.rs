@@ -160,8 +160,9 @@ impl Partition {
         self.tier().inspect(|tier| tier.resign());
         let waits_for =
             leads.as_ref().and_then(|it| self.lead_tier(it).filter(|_| self.may_be_behind_bucket(it)));
-        let is_ready = waits_for.is_none();
-        let start = Start { id: Arc::default(), leads: leads.map(Box::new), waits_for };
+        let restores = leads.as_ref().and_then(|applied| self.due_restore(&applied.image));
+        let is_ready = waits_for.is_none() && restores.is_none();
+        let start = Start { id: Arc::default(), leads: leads.map(Box::new), waits_for, restores };
         let id = Arc::clone(&start.id);
         let before = std::mem::replace(&mut *self.active.lock(), ActiveRole::Starting(start));
         if let ActiveRole::Leader(leader) = before {
@@ -235,15 +236,22 @@ impl Partition {
 
     fn settle(self: &Arc<Self>, id: &Arc<RoleTransition>) -> MaybeFuture<Result<(), Unusable>> {
         let waits_for = match &*self.active.lock() {
-            ActiveRole::Starting(start) if Arc::ptr_eq(&start.id, id) => start.waits_for.clone(),
-            _ => None,
+            ActiveRole::Starting(start) if Arc::ptr_eq(&start.id, id) => {
+                (start.waits_for.clone(), start.restores.clone())
+            }
+            _ => (None, None),
         };
         // Until the role has begun, every caller waits for the appends of the earlier role: no caller may begin the role while others
         // still wait.
         id.join(|| match waits_for {
-            Some(leader) => MaybeFuture::Pending(Box::pin(Arc::clone(self).catch_up_with_bucket(leader))),
-            None if self.is_settled() => self.log.ready(),
-            None => self.log.settled(),
+            (Some(leader), _) => {
+                MaybeFuture::Pending(Box::pin(Arc::clone(self).catch_up_with_bucket(leader)))
+            }
+            (_, Some(restore)) => {
+                MaybeFuture::Pending(Box::pin(Arc::clone(self).append_backup(restore, Arc::downgrade(id))))
+            }
+            _ if self.is_settled() => self.log.ready(),
+            _ => self.log.settled(),
         })
     }
 

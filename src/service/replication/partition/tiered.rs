@@ -13,6 +13,7 @@ use crate::log::{AbortedTransaction, FoundOffset, Read, ReadOptions, Unusable};
 use crate::metadata::image::{ClusterImage, ReplicaEntry};
 use crate::metadata::txn::partitions::PartitionChange;
 use crate::replication::tiered;
+use crate::tier::fence::Expected;
 use crate::tier::plan::{self, Comparison};
 use crate::tier::{Leadership, Listener, Manifest, Term, Tier, TierError, TierLeader};
 use crate::types::{LeaderEpoch, MaybeFuture, Millis, Offset};
@@ -121,8 +122,8 @@ impl Partition {
         };
         let had_manifest = applied.state.manifest_in == Some(tier.generation());
         self.request_isr_check();
-        let (log, is_restored) = (Arc::clone(&self.log), applied.image.are_logs_lost());
-        Some(tier.lead(Leadership { log, term, had_manifest, is_restored, listener: self.downgrade() }))
+        let expected = Expected { had_manifest, is_restored: applied.image.are_logs_lost() };
+        Some(tier.lead(Leadership { log: Arc::clone(&self.log), term, expected, listener: self.downgrade() }))
     }
 
     /// See [`ClusterImage::is_tier_unknown`].
@@ -143,6 +144,7 @@ impl Partition {
             ActiveRole::Starting(Start { waits_for: Some(leader), .. }) if !leader.has_resigned() => {
                 Some(BUCKET_WAIT.saturating_sub(leader.age()))
             }
+            ActiveRole::Starting(Start { restores: Some(_), .. }) => Some(Duration::ZERO),
             _ => None,
         }
     }
@@ -155,16 +157,22 @@ impl Partition {
         self.log.settled().await?;
         let (Some(tier), Some(manifest)) = (self.tier(), leader.claimed().await) else { return Ok(()) };
         // A single replica covers lost offsets with empty batches, which must not hide the bucket's records.
-        let (records_end, log_end) = (self.log.end_of_records().await?, self.log.log_end_offset());
-        let (comparison, at) = (leader.compare_log(&manifest, records_end).await?, manifest.end);
+        let records_end = self.log.end_of_records().await?;
+        let log_end = self.log.log_end_offset();
+        let comparison = leader.compare_log(&manifest, records_end).await?;
+        let at = manifest.end;
         if comparison == Comparison::Continues && (records_end == log_end || records_end > at) {
             return Ok(());
         }
+
+        let records = self.log.log_start_offset()..records_end;
+        let has_other_records =
+            comparison == Comparison::Diverges || (!records.is_empty() && !leader.has_objects(records).await);
         let snapshot = tier.producer_snapshot(at).await;
         let restart = |_| {
             warn!(partition = %self.name, %records_end, %at, "the log lacks records: it continues after those in the bucket");
             self.lost.lock().iter_mut().for_each(|lost| lost.from = lost.from.max(at));
-            if comparison == Comparison::Diverges {
+            if has_other_records {
                 return self.log.set_aside(at);
             }
             // Only empty batches follow the records that the bucket has.
@@ -198,7 +206,8 @@ impl Partition {
     pub fn next_tier_change(&self, image: &ClusterImage, me: ReplicaEntry) -> Option<PartitionChange> {
         let tier = self.tier()?;
         let assigned = self.assigned.read();
-        let (leader, at) = (tier.leader()?, image.at(self.topic_id, self.name.partition));
+        let leader = tier.leader()?;
+        let at = image.at(self.topic_id, self.name.partition);
         let recovery = |is_recovering| tiered::note_recovery(at, me, assigned.role.epoch(), is_recovering);
         let manifest = || {
             leader.manifest().filter(|_| !image.is_store_read_only())?;

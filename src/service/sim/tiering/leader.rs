@@ -12,12 +12,14 @@ use crate::log::Permit;
 use crate::log::SegmentSummary;
 use crate::log::format::leader_epochs::Epochs;
 use crate::log::testing::ANY_REASON;
-use crate::tier::fence::Fence;
+use crate::protocol::records::batch::BatchHeader;
+use crate::tier::fence::{Expected, Fence, Limits};
 use crate::tier::plan::{self, Comparison, Local, Planner};
-use crate::tier::{Bucket as _, Manifest, Piece, Term, TierError};
+use crate::tier::{Block, Bucket as _, Manifest, Piece, PieceMeta, Term, TierError};
 use crate::types::{LeaderEpoch, Millis, Offset};
 
 pub const PREFIX: &str = "p";
+pub const LIMITS: Limits = Limits { recent_pieces: 3, manifests: 4 };
 
 /// Epoch and offset identify a record.
 #[derive(Debug, Clone, Copy, Default)]
@@ -45,12 +47,28 @@ impl Log {
         self.start = self.start.max(index(to).min(self.high_watermark));
     }
 
+    /// The batch with the offset before `end`. Only every other one has a fingerprint, so that epochs have to decide too.
+    fn batch_before(&self, end: usize) -> Option<BatchHeader> {
+        let offset = end.checked_sub(1).filter(|offset| *offset >= self.start && offset.is_multiple_of(2))?;
+        let record = self.records[offset];
+        Some(BatchHeader {
+            base_offset: at(offset).get(),
+            last_offset_delta: 0,
+            record_count: 1,
+            crc: record.epoch.into(),
+            max_timestamp: record.timestamp,
+            ..BatchHeader::EMPTY
+        })
+    }
+
     fn local(&self, copied_end: Offset) -> Local {
-        let (mut from, mut uncopied) = (index(copied_end).max(self.start), Vec::new());
+        let mut from = index(copied_end).max(self.start);
+        let mut uncopied = Vec::new();
         for (end, is_sealed) in self.rolls.iter().map(|end| (*end, true)).chain([(self.records.len(), false)])
         {
             if end > from {
-                let (size_bytes, last_written_ms) = ((end - from) as u64, self.records[end - 1].timestamp);
+                let size_bytes = (end - from) as u64;
+                let last_written_ms = self.records[end - 1].timestamp;
                 uncopied.push(SegmentSummary { end: at(end), size_bytes, last_written_ms, is_sealed });
                 from = end;
             }
@@ -62,6 +80,7 @@ impl Log {
             high_watermark,
             uncopied,
             idle_since_ms: Millis::MAX,
+            ..Local::default()
         }
     }
 }
@@ -79,10 +98,8 @@ pub struct Leader {
 impl Leader {
     pub async fn run(self: Rc<Self>) {
         let term = Term { leader_epoch: LeaderEpoch(self.epoch.into()), ..Term::default() };
-        let mut fence = Fence::new(PREFIX.to_owned(), term, 3);
-        while fence.claim(&self.shared.store).await.is_err()
-            || fence.commit(&self.shared.store).await.is_err()
-        {
+        let mut fence = Fence::new(PREFIX.to_owned(), term, LIMITS);
+        while self.claim(&mut fence).await.is_err() {
             next_step().await;
         }
         self.manifest.replace(Some(Arc::clone(fence.wanted())));
@@ -96,15 +113,43 @@ impl Leader {
                 Err(TierError::Fenced(_)) => self.shared.counters.borrow_mut().fenced += 1,
                 Err(_) => {}
             }
-            self.evict(fence.confirmed().unwrap());
+            self.evict(&mut fence).await;
+            let local_start = at(self.log.borrow().start);
+            let _ = fence.compare_with_listing(&self.shared.store, local_start).await;
             let _ = fence.delete_garbage(&self.shared.store).await;
         }
+    }
+
+    async fn claim(&self, fence: &mut Fence) -> Result<(), TierError> {
+        let shared = &self.shared;
+        let expected = Expected { had_manifest: shared.had_manifest.get(), is_restored: false };
+        let has_manifest = fence.claim(&shared.store).await?;
+
+        let local = self.log.borrow().local(fence.wanted().end);
+        let planner = Planner {
+            manifest: fence.wanted(),
+            local: &local,
+            config: &shared.config,
+            now: shared.now.get(),
+        };
+        match fence.check_claim(&shared.store, has_manifest, expected, planner).await {
+            // A log that is shorter than that of the last leader cannot tell that these records have expired. An operator can.
+            Err(TierError::Gap(end)) if index(end) <= shared.expired_end.get() => trim(fence, end),
+            checked => checked?,
+        }
+
+        fence.commit(&shared.store).await?;
+        shared.had_manifest.set(true);
+        Ok(())
     }
 
     fn compare(&self, manifest: &Manifest) {
         let log = &mut *self.log.borrow_mut();
         let epoch_of = |offset| Some(LeaderEpoch(log.records[index(offset)].epoch.into()));
-        if plan::compare(manifest, at(log.start)..at(log.records.len()), epoch_of) != Comparison::Continues {
+        let batch = log.batch_before(log.records.len().min(index(manifest.end)));
+        if plan::compare(manifest, at(log.start)..at(log.records.len()), batch, false, epoch_of)
+            != Comparison::Continues
+        {
             assert!(self.is_recovering.get(), "a leader that was in sync does not continue the bucket");
             let end = index(manifest.end);
             *log = Log {
@@ -118,7 +163,7 @@ impl Leader {
         self.is_recovering.set(false);
     }
 
-    fn plan<T>(&self, manifest: &Manifest, decide: fn(Planner<'_>) -> T) -> T {
+    fn plan<T>(&self, manifest: &Manifest, decide: impl FnOnce(Planner<'_>) -> T) -> T {
         let local = self.log.borrow().local(manifest.end);
         decide(Planner { manifest, local: &local, config: &self.shared.config, now: self.shared.now.get() })
     }
@@ -130,21 +175,24 @@ impl Leader {
             let is_allowed = self.shared.config.retention_bytes.is_some_and(|least| kept_bytes >= least);
             assert!(is_allowed, "retention keeps only {kept_bytes} bytes");
             self.shared.expired_end.update(|end| end.max(index(start)));
-            fence.trim(&Permit::new(&"simulation", &ANY_REASON, &(0..0)).unwrap(), start);
+            trim(fence, start);
             self.manifest.replace(Some(Arc::clone(fence.wanted())));
         }
         self.log.borrow_mut().raise_start(start);
     }
 
     async fn copy(&self, fence: &mut Fence) {
-        if self.plan(fence.wanted(), |planner| planner.should_roll()) {
+        if self.plan(fence.wanted(), |planner| planner.should_roll(&self.shared.store_config)) {
             let log = &mut *self.log.borrow_mut();
             log.rolls.push(log.records.len());
         }
         for _ in 0..3 {
-            let Some(offsets) = self.plan(fence.wanted(), |planner| planner.next_piece()) else { return };
+            let missing = fence.missing().map(|(piece, _)| piece);
+            let Some(offsets) = self.plan(fence.wanted(), |planner| planner.next_piece(missing)) else {
+                return;
+            };
             if self.upload(fence, offsets).await.is_err() {
-                return fence.note_orphans();
+                return fence.abandon_upload();
             }
         }
     }
@@ -155,29 +203,53 @@ impl Leader {
         for (offset, record) in (start.get()..).zip(&records) {
             epochs.assign(record.epoch.into(), offset);
         }
+        let last_crc = self.log.borrow().batch_before(index(end)).map(|batch| batch.crc);
+        let largest_timestamp = records.last().unwrap().timestamp;
+        let meta =
+            PieceMeta::new(vec![Block { end, largest_timestamp, ..Block::default() }], Vec::new(), None)
+                .encode();
         let piece = Piece {
             start,
             end,
-            version: fence.next_version(),
+            version: fence.begin_upload(),
             size_bytes: records.len() as u64,
-            meta_bytes: 0,
-            largest_timestamp: records.last().unwrap().timestamp,
+            meta_bytes: meta.len(),
+            largest_timestamp,
             uploaded_ms: self.shared.now.get(),
         };
-        self.shared
-            .store
-            .put(&piece.log_name(PREFIX), records.iter().map(|record| record.epoch).collect())
-            .await?;
-        fence.add(piece, &epochs, None);
+
+        let store = &self.shared.store;
+        store.put(&piece.log_name(PREFIX), records.iter().map(|record| record.epoch).collect()).await?;
+        store.put(&piece.meta_name(PREFIX), meta.into()).await?;
+
+        self.shared.counters.borrow_mut().uploaded_again += u64::from(start < fence.wanted().end);
+        fence.add(piece, &epochs, last_crc);
         Ok(())
     }
 
-    fn evict(&self, confirmed: &Manifest) {
-        let start = self.plan(confirmed, |planner| planner.local_from());
-        if index(start) > self.log.borrow().start {
-            self.log.borrow_mut().raise_start(start);
-            self.shared.evicted_end.update(|end| end.max(index(start)));
-            self.shared.counters.borrow_mut().evictions += 1;
+    async fn evict(&self, fence: &mut Fence) {
+        let store = &self.shared.store;
+        let confirmed = Arc::clone(fence.confirmed().unwrap());
+        let start = at(self.log.borrow().start);
+        let due_end = self.plan(&confirmed, |planner| planner.local_from());
+
+        // No evidence shows what vanishes after it.
+        let vanished_before = store.vanished.borrow().clone();
+        let Some(end) = fence.verify(store, start..due_end).await.ok().filter(|end| *end > start) else {
+            return;
+        };
+        let evicted = confirmed.pieces_from(start).iter().take_while(|piece| piece.end <= end);
+        for (name, _) in evicted.flat_map(|piece| piece.objects(PREFIX)) {
+            let is_lost = vanished_before.contains_key(&name) && store.vanished.borrow().contains_key(&name);
+            assert!(!is_lost, "the last copy of {name} is evicted");
         }
+
+        self.log.borrow_mut().raise_start(end);
+        self.shared.evicted_end.update(|known| known.max(index(end)));
+        self.shared.counters.borrow_mut().evictions += 1;
     }
+}
+
+fn trim(fence: &mut Fence, start: Offset) {
+    fence.trim(&Permit::new(&"simulation", &ANY_REASON, &(0..0)).unwrap(), start);
 }

@@ -24,6 +24,7 @@ const LATER_SEEDS: Range<u64> = FIRST_SEEDS.end..100;
 pub const MUTATIONS: &[(Mutation, u64)] = &[
     (Mutation::R1Unstable, 0),
     (Mutation::R2Unconfirmed, 0),
+    (Mutation::R2Unverified, 0),
     (Mutation::R2NoClaim, 11),
     (Mutation::R2NoFence, 0),
     (Mutation::R3Unconfirmed, 2),
@@ -32,6 +33,7 @@ pub const MUTATIONS: &[(Mutation, u64)] = &[
     (Mutation::R6AnyEpoch, 0),
     (Mutation::R6ShortLog, 1),
     (Mutation::R7AbsentIsEmpty, 0),
+    (Mutation::R7OutdatedManifest, 0),
 ];
 
 fn run(seed: u64, bug: Option<Mutation>, prints: bool) -> (Result<(), String>, Counters) {
@@ -52,9 +54,12 @@ fn assert_invariants(seeds: Range<u64>) {
         panic!("seed {seed}: {why}\n  see it: {}", replay("sim-tiering", seed, bug));
     }
     println!("{count} seeds: {did:?}");
-    let Counters { evictions, fenced, restarts, late_calls } = did;
+    let Counters { evictions, fenced, restarts, late_calls, uploaded_again } = did;
     assert!(
-        evictions >= count && fenced >= count && late_calls >= count && restarts * 10 >= count,
+        evictions >= count
+            && fenced >= count
+            && late_calls >= count
+            && restarts.min(uploaded_again) * 10 >= count,
         "too few events"
     );
 }

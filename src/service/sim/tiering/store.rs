@@ -1,4 +1,5 @@
 //! A bucket whose calls take any number of steps. One that fails may have been applied, or is applied later. Its listings are not atomic.
+//! It throttles, refuses deletions, and loses objects.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,7 +8,7 @@ use std::task::Poll;
 use bytes::Bytes;
 use support::Random;
 
-use crate::tier::{Bucket, TierError};
+use crate::tier::{Bucket, Sizes, TierError};
 
 /// A write, or with `None` a deletion.
 type Change = (String, Option<Bytes>);
@@ -19,6 +20,11 @@ pub struct SimStore {
     /// Of 100 calls, this many fail.
     pub failures: Cell<u64>,
     pub calls: Cell<u64>,
+    /// So many of the next calls are refused.
+    pub throttled: Cell<u64>,
+    pub refuses_deletions: Cell<bool>,
+    /// The objects that it has lost. An operator has copies of them.
+    pub vanished: RefCell<BTreeMap<String, Bytes>>,
     random: RefCell<Random>,
     prints: bool,
 }
@@ -34,8 +40,17 @@ pub async fn next_step() {
 
 impl SimStore {
     pub fn new(random: Random, failures: u64, prints: bool) -> Self {
-        let (objects, late, calls) = Default::default();
-        Self { objects, late, calls, failures: failures.into(), random: random.into(), prints }
+        Self {
+            objects: RefCell::default(),
+            late: RefCell::default(),
+            calls: 0.into(),
+            throttled: 0.into(),
+            refuses_deletions: false.into(),
+            vanished: RefCell::default(),
+            failures: failures.into(),
+            random: random.into(),
+            prints,
+        }
     }
 
     pub fn apply(&self, (name, contents): Change) {
@@ -43,11 +58,35 @@ impl SimStore {
             println!("{} {name}", if contents.is_some() { "put" } else { "delete" });
         }
         let mut objects = self.objects.borrow_mut();
-        let before = objects.remove(&name);
+        let before = objects.remove(&name).or(self.vanished.borrow_mut().remove(&name));
         if let Some(contents) = contents {
             assert!(before.is_none_or(|before| before == contents), "{name} is overwritten");
             objects.insert(name, contents);
         }
+    }
+
+    pub fn lose(&self, name: &str) {
+        if self.prints {
+            println!("lose {name}");
+        }
+        self.vanished.borrow_mut().extend(self.objects.borrow_mut().remove_entry(name));
+    }
+
+    pub fn bring_back(&self, name: &str) {
+        self.objects.borrow_mut().extend(self.vanished.borrow_mut().remove_entry(name));
+    }
+
+    /// An object that no leader has deleted.
+    pub fn written(&self, name: &str) -> Option<Bytes> {
+        self.objects.borrow().get(name).or(self.vanished.borrow().get(name)).cloned()
+    }
+
+    /// Ends all faults, and applies the late calls.
+    pub fn heal(&self) {
+        self.failures.set(0);
+        self.throttled.set(0);
+        self.refuses_deletions.set(false);
+        self.late.take().into_iter().for_each(|change| self.apply(change));
     }
 
     fn chance(&self, percent: u64) -> bool {
@@ -57,6 +96,11 @@ impl SimStore {
     /// The way of a request to the store, or of a response back.
     async fn travel(&self) -> Result<(), TierError> {
         self.calls.update(|calls| calls + 1);
+        if let Some(left) = self.throttled.get().checked_sub(1) {
+            self.throttled.set(left);
+            return Err(TierError::Store("503 SlowDown".to_owned()));
+        }
+
         let longest = if self.failures.get() > 0 && self.chance(2) { 120 } else { 2 };
         let steps = self.random.borrow_mut().below(longest);
         for _ in 0..steps {
@@ -75,7 +119,13 @@ impl SimStore {
     }
 
     pub fn names(&self, prefix: &str) -> BTreeSet<String> {
-        self.objects.borrow().keys().filter(|name| name.starts_with(prefix)).cloned().collect()
+        self.sizes(prefix).into_keys().collect()
+    }
+
+    fn sizes(&self, prefix: &str) -> Sizes {
+        let objects = self.objects.borrow();
+        let below = objects.iter().filter(|(name, _)| name.starts_with(prefix));
+        below.map(|(name, contents)| (name.clone(), contents.len() as u64)).collect()
     }
 }
 
@@ -91,24 +141,34 @@ impl Bucket for SimStore {
         found.ok_or_else(|| TierError::Missing(name.to_owned()))
     }
 
-    async fn list(&self, prefix: &str) -> Result<Vec<String>, TierError> {
+    async fn size_of(&self, name: &str) -> Result<Option<u64>, TierError> {
         self.travel().await?;
-        let before = self.names(prefix);
-        self.travel().await?;
-        let after = self.names(prefix);
-        let is_listed = |name: &&String| (before.contains(*name) && after.contains(*name)) || self.chance(50);
-        Ok(before.union(&after).filter(is_listed).cloned().collect())
+        Ok(self.objects.borrow().get(name).map(|contents| contents.len() as u64))
     }
 
-    async fn delete(&self, names: Vec<String>) -> Result<(), TierError> {
-        for some in names.chunks(8) {
-            let arrived = self.travel().await;
-            let changes = some.iter().map(|name| (name.clone(), None));
-            match arrived {
-                Ok(()) => changes.for_each(|change| self.apply(change)),
-                Err(_) => self.late.borrow_mut().extend(changes),
+    async fn list(&self, prefix: &str) -> Result<Sizes, TierError> {
+        self.travel().await?;
+        let before = self.sizes(prefix);
+        self.travel().await?;
+        let after = self.sizes(prefix);
+
+        let mut listed: Sizes = before.clone().into_iter().chain(after.clone()).collect();
+        listed.retain(|name, _| (before.contains_key(name) && after.contains_key(name)) || self.chance(50));
+        Ok(listed)
+    }
+
+    async fn delete(&self, names: &mut Vec<String>) -> Result<(), TierError> {
+        while !names.is_empty() {
+            if self.refuses_deletions.get() {
+                return Err(TierError::NotDeleted("403 AccessDenied".to_owned()));
             }
-            arrived?;
+
+            let left = names.len().saturating_sub(8);
+            if let Err(error) = self.travel().await {
+                self.late.borrow_mut().extend(names[left..].iter().map(|name| (name.clone(), None)));
+                return Err(error);
+            }
+            names.drain(left..).for_each(|name| self.apply((name, None)));
         }
         Ok(())
     }

@@ -8,10 +8,10 @@ use futures_util::future::LocalBoxFuture;
 use support::Random;
 
 use super::super::at;
-use super::leader::{Leader, Log, PREFIX, Record, index};
+use super::leader::{LIMITS, Leader, Log, PREFIX, Record, index};
 use super::store::SimStore;
-use crate::config::TopicConfig;
-use crate::tier::{Manifest, plan};
+use crate::config::{StoreConfig, TopicConfig};
+use crate::tier::{Manifest, Version, plan};
 use crate::types::Millis;
 
 const STEPS_WITH_FAULTS: usize = 1_500;
@@ -24,6 +24,7 @@ pub struct Counters {
     pub fenced: u64,
     pub restarts: u64,
     pub late_calls: u64,
+    pub uploaded_again: u64,
 }
 
 impl Counters {
@@ -32,6 +33,7 @@ impl Counters {
         self.fenced += other.fenced;
         self.restarts += other.restarts;
         self.late_calls += other.late_calls;
+        self.uploaded_again += other.uploaded_again;
     }
 }
 
@@ -39,6 +41,9 @@ impl Counters {
 pub struct Shared {
     pub store: SimStore,
     pub config: TopicConfig,
+    pub store_config: StoreConfig,
+    /// What etcd knows.
+    pub had_manifest: Cell<bool>,
     pub now: Cell<Millis>,
     /// Retention has rightly deleted the records before this offset.
     pub expired_end: Cell<usize>,
@@ -69,8 +74,16 @@ impl World {
             ..TopicConfig::default()
         };
         let store = SimStore::new(Random::new(random.next()), random.pick(&[1, 4, 10]), prints);
-        let (now, expired_end, evicted_end, counters) = Default::default();
-        let shared = Rc::new(Shared { store, config, now, expired_end, evicted_end, counters });
+        let shared = Rc::new(Shared {
+            store,
+            config,
+            store_config: StoreConfig::default(),
+            had_manifest: false.into(),
+            now: 0.into(),
+            expired_end: 0.into(),
+            evicted_end: 0.into(),
+            counters: RefCell::default(),
+        });
         Self { random, shared, leaders: Vec::new(), tasks: Vec::new(), acknowledged: Vec::new() }
     }
 
@@ -80,11 +93,11 @@ impl World {
             self.act();
             self.step();
         }
-        self.shared.store.failures.set(0);
-        self.shared.store.late.take().into_iter().for_each(|change| self.shared.store.apply(change));
+
+        self.shared.store.heal();
         self.settle_with_new_leader();
         self.check_settled();
-        if self.random.chance(20) {
+        if self.random.chance(50) {
             self.remove_manifests();
         }
         self.shared.counters.take()
@@ -102,6 +115,9 @@ impl World {
             3 => self.elect_uncleanly(),
             4..7 if self.tasks.len() > 1 => drop(self.tasks.remove(0)),
             7..17 => self.apply_late_call(),
+            82..85 => self.lose_object(),
+            85 => self.shared.store.throttled.set(self.random.below(40)),
+            86 => self.shared.store.refuses_deletions.set(self.random.chance(30)),
             _ if leader.is_recovering.get() => {}
             17..57 => {
                 let record = Record { epoch: leader.epoch, timestamp: self.shared.now.get() };
@@ -110,6 +126,28 @@ impl World {
             57..67 => leader.log.borrow_mut().rolls.push(end),
             67..82 => self.acknowledge(),
             _ => {}
+        }
+    }
+
+    /// Loses an object of one of the last pieces, whose records a log may still have.
+    fn lose_object(&mut self) {
+        let mut names = self.shared.store.names(&format!("{PREFIX}/pieces"));
+        names.retain(|name| !name.ends_with(".base"));
+        if let Some(name) = names.iter().nth_back(self.between(0, 6)) {
+            self.shared.store.lose(name);
+        }
+    }
+
+    /// The operator brings back only what the leader cannot upload again.
+    fn bring_evicted_pieces_back(&self) {
+        let leader = self.leader();
+        let Some(manifest) = leader.manifest.borrow().clone() else { return };
+        let evicted = manifest
+            .pieces
+            .iter()
+            .filter(|piece| index(manifest.offsets_of(piece).start) < leader.log.borrow().start);
+        for (name, _) in evicted.flat_map(|piece| piece.objects(PREFIX)) {
+            self.shared.store.bring_back(&name);
         }
     }
 
@@ -136,8 +174,8 @@ impl World {
 
     /// The new leader has all acknowledged records, but rolled elsewhere, and its high watermark lags.
     fn elect_in_sync(&mut self) {
-        let (mut log, is_recovering) =
-            (self.leader().log.borrow().clone(), self.leader().is_recovering.get());
+        let mut log = self.leader().log.borrow().clone();
+        let is_recovering = self.leader().is_recovering.get();
         if !is_recovering {
             log.records.truncate(self.between(self.acknowledged.len(), log.records.len()));
         }
@@ -158,10 +196,9 @@ impl World {
     }
 
     fn start_leader(&mut self, log: Log, is_recovering: bool) {
-        let (shared, epoch) = (Rc::clone(&self.shared), u8::try_from(self.leaders.len() + 1).unwrap());
         let leader = Rc::new(Leader {
-            shared,
-            epoch,
+            shared: Rc::clone(&self.shared),
+            epoch: u8::try_from(self.leaders.len() + 1).unwrap(),
             log: log.into(),
             manifest: None.into(),
             is_recovering: is_recovering.into(),
@@ -188,7 +225,8 @@ impl World {
     }
 
     fn check(&self, log: &Log, manifest: Option<&Manifest>) {
-        let (expired_end, end) = (self.shared.expired_end.get(), self.acknowledged.len());
+        let expired_end = self.shared.expired_end.get();
+        let end = self.acknowledged.len();
         let start = plan::start(manifest, at(log.start));
         assert!(
             start.is_none_or(|start| index(start) <= expired_end),
@@ -204,8 +242,9 @@ impl World {
         let Some(manifest) = manifest else { return };
         let mut next = expired_end;
         for piece in &manifest.pieces {
-            let object = self.shared.store.objects.borrow().get(&piece.log_name(PREFIX)).cloned();
-            let (object, first) = (object.expect("a listed piece is deleted"), index(piece.start));
+            let object =
+                self.shared.store.written(&piece.log_name(PREFIX)).expect("a listed piece is deleted");
+            let first = index(piece.start);
             if index(piece.end) > expired_end {
                 assert_eq!(first.max(expired_end), next, "pieces overlap or have a gap");
                 assert_eq!(
@@ -229,6 +268,7 @@ impl World {
             self.step();
             if !self.leader().is_recovering.get() {
                 self.acknowledge();
+                self.bring_evicted_pieces_back();
             }
         }
     }
@@ -236,21 +276,54 @@ impl World {
     fn check_settled(&mut self) {
         let manifest = self.leader().manifest.borrow().clone().unwrap();
         assert_eq!(self.leader().log.borrow().start, self.acknowledged.len(), "old records stay on the disk");
-        let base = manifest.base.as_ref().map(|(_, name)| format!("{PREFIX}/{name}"));
-        let listed = manifest.pieces.iter().map(|piece| piece.log_name(PREFIX)).chain(base).collect();
-        assert_eq!(self.shared.store.names(&format!("{PREFIX}/pieces")), listed, "orphans stay");
+
+        let listed =
+            manifest.pieces.iter().flat_map(|piece| piece.objects(PREFIX)).map(|(name, _)| name).collect();
+        let mut objects = self.shared.store.names(&format!("{PREFIX}/pieces"));
+        let bases = objects.extract_if(.., |name| name.ends_with(".base")).count();
+        assert_eq!(objects, listed, "orphans stay, or a piece is not uploaded again");
+        assert!(bases <= 2 && self.manifests().len() <= LIMITS.manifests, "old manifests stay");
+
         let calls = self.shared.store.calls.get();
         (0..10).for_each(|_| self.step());
         assert_eq!(self.shared.store.calls.get(), calls, "an idle partition calls the store");
     }
 
+    /// Their names, the newest last.
+    fn manifests(&self) -> Vec<String> {
+        let mut names = Vec::from_iter(self.shared.store.names(&format!("{PREFIX}/manifests")));
+        names.retain(|name| !name.ends_with("-0"));
+        names.sort_by_key(|name| Version::of_manifest(name));
+        names
+    }
+
+    /// Removes the newest manifests, or all. A new leader must not take the pieces that only those listed for orphans.
     fn remove_manifests(&mut self) {
-        self.shared.store.objects.borrow_mut().retain(|name, _| !name.contains("manifests"));
-        let pieces = self.shared.store.names(PREFIX);
-        self.settle_with_new_leader();
+        let pieces = self.leader().manifest.borrow().as_ref().unwrap().pieces.clone();
+        let lost = self.between(1, LIMITS.manifests);
+        self.manifests().iter().rev().take(lost).for_each(|name| self.shared.store.lose(name));
+
+        self.tasks.clear();
+        if self.manifests().is_empty() && self.random.chance(50) {
+            self.start_leader(Log::default(), true);
+        } else {
+            self.elect_in_sync();
+        }
+        for _ in 0..STEPS_TO_SETTLE {
+            self.tasks.retain_mut(|task| task.now_or_never().is_none());
+        }
+
+        for piece in pieces.iter().filter(|piece| index(piece.end) > self.shared.expired_end.get()) {
+            assert!(
+                self.shared.store.written(&piece.log_name(PREFIX)).is_some(),
+                "pieces without a manifest are deleted"
+            );
+        }
+        let leader = self.leader();
+        let start = plan::start(leader.manifest.borrow().as_deref(), at(leader.log.borrow().start));
         assert!(
-            self.shared.store.names(PREFIX).is_superset(&pieces),
-            "pieces without a manifest are deleted"
+            start.is_none_or(|start| index(start) <= self.shared.expired_end.get()),
+            "evicted records seem deleted"
         );
     }
 }

@@ -2,6 +2,7 @@
 
 pub mod checkpoint;
 pub(super) mod clean_shutdown;
+pub(crate) mod empty;
 pub mod file_names;
 pub mod index;
 pub mod leader_epochs;

@@ -5,6 +5,8 @@
 
 use std::collections::BTreeSet;
 
+use crate::protocol::records::batch::BatchHeader;
+
 use bytes::{Buf as _, BufMut as _};
 
 /// How a batch changes the transaction of its producer.
@@ -31,6 +33,15 @@ pub struct AbortedTransaction {
     pub last_offset: i64,
     /// The last stable offset after the marker. No later entry of the index concerns a record below it.
     pub last_stable_offset: i64,
+}
+
+impl AbortedTransaction {
+    /// Whether this batch has records of the transaction.
+    pub fn has(&self, batch: &BatchHeader) -> bool {
+        batch.is_transactional()
+            && batch.producer_id == self.producer_id
+            && (self.first_offset..self.last_offset).contains(&batch.base_offset)
+    }
 }
 
 /// Size of an entry in `.txnindex`: version i16 = 0, then the four fields as i64, big-endian.

@@ -4,6 +4,7 @@
 //! the crate's builder chooses another source, and builds no client if none holds, unless `remote.storage.instance.credentials` is set.
 
 mod credentials;
+pub mod lifecycle;
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -11,15 +12,17 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::local::LocalFileSystem;
+use object_store::multipart::MultipartStore;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::{BackoffConfig, ClientOptions, ObjectStore, RetryConfig};
 
 use self::credentials::Entries;
+use self::lifecycle::LifecycleReader;
 use crate::config::StoreConfig;
 use crate::config::url::{Url, is_name};
 use crate::security::{Secret, http};
@@ -37,14 +40,47 @@ const RETRY: RetryConfig = RetryConfig {
     retry_timeout: Duration::from_secs(5),
 };
 
+const NO_CHECKSUMS: &str =
+    "uploads to this kind of store have no checksum, so only TLS protects them on their way";
+
+/// Whether uploads to a relative of S3 have the header with a checksum.
+#[derive(Debug, Clone, Default)]
+pub enum Checksums {
+    #[default]
+    Sent,
+    /// The store has answered one with this error.
+    Refused(String),
+}
+
+/// Whether a failed upload with this `cause` shows that the store does not support checksums.
+pub(super) fn refuses_checksums(cause: &str) -> bool {
+    let cause = cause.to_ascii_lowercase();
+    let has_any = |words: &[&str]| words.iter().any(|word| cause.contains(word));
+
+    let is_unknown =
+        has_any(&["checksum", "notimplemented", "invalidargument", "invalidrequest", "supported"]);
+    let is_wrong = has_any(&["baddigest", "match"]);
+    cause.starts_with("501") || (cause.starts_with("400") && is_unknown && !is_wrong)
+}
+
 /// A client of the store. It has no `Debug`, because that of `object_store` shows credentials.
 pub struct Connection {
     /// The objects below the URL's prefix.
-    pub objects: Arc<dyn ObjectStore>,
+    pub(super) objects: Arc<dyn ObjectStore>,
+    parts: Option<Arc<dyn MultipartStore>>,
+    pub(super) lifecycle: Option<LifecycleReader>,
+    pub(super) warnings: Vec<String>,
     secrets: Vec<Secret>,
 }
 
 impl Connection {
+    /// The calls for the single parts of an upload, which a folder lacks.
+    pub(super) fn parts(&self) -> object_store::Result<&dyn MultipartStore> {
+        self.parts
+            .as_deref()
+            .ok_or_else(|| object_store::Error::NotSupported { source: "a folder has no parts".into() })
+    }
+
     /// The cause of an error in one short line, without credentials.
     pub fn describe(&self, error: &object_store::Error) -> String {
         shown(cause(error), &self.secrets)
@@ -52,7 +88,7 @@ impl Connection {
 }
 
 /// Reads files and the environment, but does not call the store.
-pub fn connect(config: &StoreConfig) -> Result<Connection, String> {
+pub fn connect(config: &StoreConfig, checksums: &Checksums) -> Result<Connection, String> {
     let url = config.url.as_deref().ok_or("remote.storage.url is not set")?;
     let url = Url::parse(url).map_err(|rule| format!("remote.storage.url {rule}"))?;
     let (variables, build): (_, fn(&Cloud<'_>) -> Built) = match url.scheme {
@@ -62,12 +98,19 @@ pub fn connect(config: &StoreConfig) -> Result<Connection, String> {
         "file" => return folder(&format!("/{}", url.path)),
         _ => return Err("remote.storage.url must begin with s3://, gs://, az:// or file://".to_owned()),
     };
+
     http::install_crypto_provider();
-    let cloud = Cloud { config, bucket: url.host, entries: entries(config, variables)? };
-    let secrets = cloud.secrets();
-    let bucket = build(&cloud).map_err(|error| shown(cause(&*error), &secrets))?;
     let prefix = Path::parse(&url.path).map_err(|error| error.to_string())?;
-    Ok(Connection { objects: Arc::new(PrefixStore::new(bucket, prefix)), secrets })
+    let mut cloud = Cloud {
+        config,
+        checksums,
+        bucket: url.host,
+        prefix,
+        entries: environment(variables),
+        warnings: Vec::new(),
+    };
+    cloud.read_credentials()?;
+    build(&cloud).map_err(|error| shown(cause(&*error), &cloud.secrets()))
 }
 
 /// The folder is not created: if a volume is not mounted, records must not go to the disk below it.
@@ -76,45 +119,106 @@ fn folder(path: &str) -> Result<Connection, String> {
     read::directory(path.as_ref()).map_err(|error| failed(&error))?;
     let folder = LocalFileSystem::new_with_prefix(path).map_err(|error| failed(&error))?;
     let objects = Arc::new(folder.with_fsync(true).with_automatic_cleanup(true));
-    Ok(Connection { objects, secrets: Vec::new() })
+    Ok(Connection { objects, parts: None, lifecycle: None, warnings: Vec::new(), secrets: Vec::new() })
 }
 
-/// The cloud's variables, and then the entries of the file, whose credentials replace all of the environment.
-fn entries(config: &StoreConfig, variables: &str) -> Result<Entries, String> {
+fn environment(prefix: &str) -> Entries {
     let env: BTreeMap<String, String> = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .collect();
-    let mut entries = credentials::of_environment(&env, variables);
-    if let Some(path) = &config.credentials_file {
-        let profile = entries.iter().find(|(name, _)| name == "aws_profile").map(|(_, profile)| &**profile);
-        let of_file = read::text(path)
-            .map_err(|error| format!("cannot be read: {error}"))
-            .and_then(|text| credentials::of_file(&text, profile))
-            .map_err(|why| format!("remote.storage.credentials.file {} {why}", path.display()))?;
-        entries.retain(|(name, _)| !credentials::is_identity(name));
-        entries.extend(of_file);
-    }
-    Ok(entries)
+    credentials::of_environment(&env, prefix)
 }
 
-type Built = Result<Box<dyn ObjectStore>, Box<dyn Error>>;
+type Built = Result<Connection, Box<dyn Error>>;
 
 /// What the clients of all clouds are built from.
 struct Cloud<'a> {
     config: &'a StoreConfig,
+    checksums: &'a Checksums,
     bucket: &'a str,
+    prefix: Path,
+    /// The cloud's variables, and then the entries of the file.
     entries: Entries,
+    warnings: Vec<String>,
 }
 
 impl Cloud<'_> {
+    fn entry(&self, wanted: &str) -> Option<&str> {
+        self.entries.iter().rfind(|(name, _)| name == wanted).map(|(_, value)| &**value)
+    }
+
+    fn read_credentials(&mut self) -> Result<(), String> {
+        const SHARED_FILE: &str = "AWS_SHARED_CREDENTIALS_FILE";
+
+        if self.entry("aws_config_file").is_some() {
+            self.warnings.push(
+                "AWS_CONFIG_FILE is not read: set remote.storage.region and remote.storage.endpoint instead"
+                    .to_owned(),
+            );
+        }
+        if let Some(path) = &self.config.credentials_file {
+            return self.read_file("remote.storage.credentials.file", path);
+        }
+
+        let Some(path) = self.entry("aws_shared_credentials_file").map(str::to_owned) else { return Ok(()) };
+        let has_others =
+            self.entry("aws_access_key_id").or(self.entry("aws_web_identity_token_file")).is_some();
+        if has_others || self.config.instance_credentials {
+            self.warnings.push(format!(
+                "{SHARED_FILE} is not read, because there are other credentials: remove one of them"
+            ));
+            return Ok(());
+        }
+        self.read_file(SHARED_FILE, path.as_ref())
+    }
+
+    /// The credentials of the file replace all of the environment.
+    fn read_file(&mut self, setting: &str, path: &std::path::Path) -> Result<(), String> {
+        let of_file = read::text(path)
+            .map_err(|error| format!("cannot be read: {error}"))
+            .and_then(|text| credentials::of_file(&text, self.entry("aws_profile")))
+            .map_err(|why| format!("{setting} {} {why}", path.display()))?;
+
+        self.entries.retain(|(name, _)| !credentials::is_identity(name));
+        self.entries.extend(of_file);
+        Ok(())
+    }
+
+    fn connection(&self, bucket: impl ObjectStore + MultipartStore) -> Connection {
+        let store = Arc::new(PrefixStore::new(bucket, self.prefix.clone()));
+        Connection {
+            objects: store.clone(),
+            parts: Some(store),
+            lifecycle: None,
+            warnings: self.warnings.clone(),
+            secrets: self.secrets(),
+        }
+    }
+
+    /// For the clouds to which `object_store` sends no checksums.
+    fn connection_without_checksums(
+        &self,
+        credentials: &str,
+        built: object_store::Result<impl ObjectStore + MultipartStore>,
+    ) -> Built {
+        let bucket = built.map_err(|error| format!("{credentials} cannot be used: {}", cause(&error)))?;
+        let mut connection = self.connection(bucket);
+        connection.warnings.push(NO_CHECKSUMS.to_owned());
+        Ok(connection)
+    }
+
     fn options(&self) -> ClientOptions {
-        let is_plain = self.config.endpoint.as_ref().is_some_and(|endpoint| endpoint.starts_with("http://"));
+        let names = ["aws_endpoint_url_s3", "endpoint_url", "endpoint", "aws_endpoint_url", "aws_endpoint"];
+        let endpoint =
+            self.config.endpoint.as_deref().or_else(|| names.iter().find_map(|name| self.entry(name)));
+        let is_plain = endpoint.is_some_and(|endpoint| endpoint.starts_with("http://"));
         // On a system without CA certificates the client cannot be built otherwise, even if it never uses TLS.
         let lacks_authorities = is_plain && rustls_native_certs::load_native_certs().certs.is_empty();
         ClientOptions::new()
             .with_allow_http(is_plain)
             .with_no_system_certificates(lacks_authorities)
-            .with_timeout(self.config.request_timeout)
+            // Each call has its own deadline.
+            .with_timeout_disabled()
     }
 
     /// Gives a builder the entries that it knows, and then the endpoint.
@@ -153,21 +257,43 @@ fn s3(cloud: &Cloud<'_>) -> Built {
     use AmazonS3ConfigKey::{
         AccessKeyId, Region, RoleArn, S3Endpoint, SecretAccessKey, Token, WebIdentityTokenFile,
     };
-    // Batches and manifests have checksums of their own, and not every relative of S3 can delete in bulk.
-    let builder = AmazonS3Builder::new().with_unsigned_payload(true).with_disable_bulk_delete(true);
+    const NO_ROLE: &str = "role_arn is not assumed, because that needs a web identity token: use keys that have the permissions themselves";
+
+    // The signature covers the same digest, for stores that ignore the checksum.
+    let mut builder = AmazonS3Builder::new().with_disable_bulk_delete(true);
+    if matches!(cloud.checksums, Checksums::Sent) {
+        builder = builder.with_checksum_algorithm(Checksum::SHA256);
+    }
     let builder = builder.with_client_options(cloud.options()).with_retry(RETRY);
     let builder = cloud.configure(builder, AmazonS3Builder::with_config, S3Endpoint);
     let builder = cloud.config.region.iter().fold(builder, AmazonS3Builder::with_region);
+
     let value = |key| builder.get_config_value(&key);
     let has = |key| value(key).is_some();
     let are_given = (has(AccessKeyId) && has(SecretAccessKey)) || (has(WebIdentityTokenFile) && has(RoleArn));
-    cloud.require_credentials(are_given, "aws_access_key_id and aws_secret_access_key")?;
+    let ignores_role = has(RoleArn) && (has(AccessKeyId) || !has(WebIdentityTokenFile));
+    let required = cloud.require_credentials(are_given, "aws_access_key_id and aws_secret_access_key");
+    required.map_err(|error| if ignores_role { NO_ROLE.to_owned() } else { error })?;
+
     // These go into headers, where the crate does not expect other characters.
     let is_odd = |key| value(key).is_some_and(|text| !text.bytes().all(|byte| byte.is_ascii_graphic()));
     if is_odd(AccessKeyId) || is_odd(Token) || value(Region).is_some_and(|region| !is_name(&region)) {
         return Err("the access key id, session token or region has a space or a special character".into());
     }
-    Ok(Box::new(builder.with_bucket_name(cloud.bucket).build()?))
+
+    let bucket = builder.with_bucket_name(cloud.bucket).build()?;
+    let mut connection = cloud.connection(bucket.clone());
+    connection.lifecycle =
+        Some(LifecycleReader { bucket, prefix: cloud.prefix.clone(), options: cloud.options() });
+    if ignores_role {
+        connection.warnings.push(NO_ROLE.to_owned());
+    }
+    if let Checksums::Refused(cause) = cloud.checksums {
+        connection.warnings.push(format!(
+            "uploads have no checksum, because the store refuses them ({cause}): use an endpoint with TLS"
+        ));
+    }
+    Ok(connection)
 }
 
 fn gcs(cloud: &Cloud<'_>) -> Built {
@@ -178,7 +304,10 @@ fn gcs(cloud: &Cloud<'_>) -> Built {
     let has = |key| builder.get_config_value(&key).is_some();
     let are_given = has(ServiceAccountKey) || has(ServiceAccount) || has(ApplicationCredentials);
     cloud.require_credentials(are_given, "the JSON key of a service account")?;
-    built("the key of the service account", builder.with_bucket_name(cloud.bucket).build())
+    cloud.connection_without_checksums(
+        "the key of the service account",
+        builder.with_bucket_name(cloud.bucket).build(),
+    )
 }
 
 fn azure(cloud: &Cloud<'_>) -> Built {
@@ -196,11 +325,10 @@ fn azure(cloud: &Cloud<'_>) -> Built {
     }
     // Another type, which a variable can set, could choose the metadata address although there is a key.
     let builder = builder.with_credential_type("auto");
-    built("the credentials for Azure", builder.with_container_name(cloud.bucket).build())
-}
-
-fn built(credentials: &str, store: object_store::Result<impl ObjectStore>) -> Built {
-    Ok(Box::new(store.map_err(|error| format!("{credentials} cannot be used: {}", cause(&error)))?))
+    cloud.connection_without_checksums(
+        "the credentials for Azure",
+        builder.with_container_name(cloud.bucket).build(),
+    )
 }
 
 /// The innermost error. The outer ones have URLs and times, and most of a response's body repeats the request with its credentials.

@@ -1,6 +1,7 @@
 //! Finds offsets by timestamp in the bucket. The manifest and the index of a piece lead to one block.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use super::TierLeader;
 use super::read::Loaded;
@@ -8,7 +9,8 @@ use crate::log::{FoundOffset, find_in_batch};
 use crate::protocol::records::batch;
 use crate::tier::cache::Need;
 use crate::tier::error::{TierError, TierResult};
-use crate::tier::manifest::Piece;
+use crate::tier::manifest::{Manifest, Piece};
+use crate::tier::piece::PieceMeta;
 use crate::types::{Millis, Offset, task};
 
 impl TierLeader {
@@ -18,13 +20,45 @@ impl TierLeader {
         timestamp: Millis,
         local_start: Offset,
     ) -> TierResult<Option<FoundOffset>> {
-        let manifest = self.loaded().await?;
+        self.search(|manifest| self.first_at(manifest, timestamp, local_start)).await
+    }
+
+    /// The first record with the largest timestamp in those pieces, if that is `at_least`.
+    pub async fn max_timestamp_offset(
+        &self,
+        at_least: Millis,
+        local_start: Offset,
+    ) -> TierResult<Option<FoundOffset>> {
+        self.search(|manifest| self.first_of_largest(manifest, at_least, local_start)).await
+    }
+
+    /// Repeats a search if retention or DeleteRecords has removed the piece that it was reading.
+    async fn search<T, F: Future<Output = TierResult<T>>>(
+        &self,
+        search_in: impl Fn(Arc<Manifest>) -> F,
+    ) -> TierResult<T> {
+        loop {
+            let manifest = self.loaded().await?;
+            let start = manifest.start;
+            match search_in(manifest).await {
+                Err(_) if self.manifest().is_some_and(|later| later.start > start) => {}
+                found => return found,
+            }
+        }
+    }
+
+    async fn first_at(
+        &self,
+        manifest: Arc<Manifest>,
+        timestamp: Millis,
+        local_start: Offset,
+    ) -> TierResult<Option<FoundOffset>> {
         for piece in evicted(&manifest.pieces, manifest.start..local_start) {
             if piece.largest_timestamp < timestamp {
                 continue;
             }
             let mut from = piece.start.max(manifest.start);
-            let meta = self.wait(|| self.meta(piece, Need::Now)).await?;
+            let meta = self.index_of(piece, from).await?;
             for block in meta.blocks_from(from) {
                 if block.largest_timestamp >= timestamp
                     && let Some(found) = self.find_in_block(from, timestamp).await?
@@ -38,13 +72,12 @@ impl TierLeader {
         Ok(None)
     }
 
-    /// The first record with the largest timestamp in those pieces, if that is `at_least`.
-    pub async fn max_timestamp_offset(
+    async fn first_of_largest(
         &self,
+        manifest: Arc<Manifest>,
         at_least: Millis,
         local_start: Offset,
     ) -> TierResult<Option<FoundOffset>> {
-        let manifest = self.loaded().await?;
         let mut largest = at_least;
         for piece in evicted(&manifest.pieces, manifest.start..local_start).iter().rev() {
             if piece.start >= manifest.start {
@@ -53,15 +86,19 @@ impl TierLeader {
                 largest = largest.max(self.largest_from(piece, manifest.start).await?);
             }
         }
-        self.offset_for_timestamp(largest, local_start).await
+        self.first_at(manifest, largest, local_start).await
     }
 
     /// The largest timestamp of a piece whose records before `from` are deleted.
     async fn largest_from(&self, piece: &Piece, from: Offset) -> TierResult<Millis> {
-        let meta = self.wait(|| self.meta(piece, Need::Now)).await?;
+        let meta = self.index_of(piece, from).await?;
         let first = self.find_in_block(from, Millis::MAX).await?.map_or(-1, |found| found.timestamp);
         let later = meta.blocks_from(from).iter().skip(1);
         Ok(later.map(|block| block.largest_timestamp).fold(first, Millis::max))
+    }
+
+    async fn index_of(&self, piece: &Piece, from: Offset) -> TierResult<Arc<PieceMeta>> {
+        self.wait(|| self.meta(piece, Need::Now)).await.map_err(|error| self.unreadable(from, piece, error))
     }
 
     /// As [`find_in_batch`], for the block with the offset `from`.

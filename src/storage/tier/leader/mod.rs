@@ -2,7 +2,9 @@
 //! publishes.
 
 mod by_timestamp;
+mod loss;
 mod read;
+mod read_ahead;
 mod round;
 mod upload;
 
@@ -16,28 +18,28 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
+pub use self::loss::Loss;
+use self::read_ahead::ReadAhead;
 use super::cache::Wake;
 use super::error::{TierError, TierResult};
-use super::fence::Fence;
-use super::manifest::{Manifest, Term};
+use super::fence::{Expected, Fence, Limits};
+use super::manifest::{Manifest, Piece, Term};
 use super::plan::{self, Comparison};
+use super::salvage::unless_lost;
 use super::storage::RemoteStorage;
 use super::store::Bucket as _;
 use crate::log::{Log, ReadError, RemovalReason, Unusable};
 use crate::types::{Millis, Offset, task};
 
-/// The most pieces that a manifest lists itself, in about 10 KB: see [`Manifest::base`].
-const RECENT_PIECES_MAX: usize = 100;
+/// The longest pause of a wait for the store.
+const PAUSE: Duration = Duration::from_secs(1);
 
 /// What a leadership begins with.
 pub struct Leadership {
     pub log: Arc<Log>,
     /// Without its `count`.
     pub term: Term,
-    /// An earlier leader is known to have committed a manifest.
-    pub had_manifest: bool,
-    /// An operator has just restored the cluster from this bucket, so its manifest is not outdated.
-    pub is_restored: bool,
+    pub expected: Expected,
     pub listener: Weak<dyn Listener>,
 }
 
@@ -55,16 +57,14 @@ pub struct TierLeader {
     storage: Arc<RemoteStorage>,
     prefix: String,
     log: Arc<Log>,
-    had_manifest: bool,
-    is_restored: bool,
+    expected: Expected,
     listener: Weak<dyn Listener>,
     /// Not held during an upload, so that DeleteRecords does not wait for one.
     fence: tokio::sync::Mutex<Fence>,
     /// The confirmed manifest, without what retention has deleted since.
     manifest: ArcSwapOption<Manifest>,
     status: Mutex<Status>,
-    /// The ends of the last blocks that readers have finished.
-    finished: Mutex<[Option<Offset>; 4]>,
+    ahead: Mutex<ReadAhead>,
     changed: Arc<Notify>,
     /// Notifies `changed`, and the fetches of the partition.
     wake: Wake,
@@ -79,15 +79,24 @@ pub struct TierLeader {
 pub struct Status {
     /// Why the claim or the last round has failed.
     pub failure: Option<Failure>,
-    /// The first offsets that a read could not get.
-    pub unreadable: Option<(Range<Offset>, Failure)>,
-    /// The first offsets that neither tier has.
-    pub gap: Option<Range<Offset>>,
+    /// The one at the lowest offset.
+    pub failed_read: Option<FailedRead>,
+    /// What the claim or the last round has found: see [`TierLeader::loss`].
+    loss: Option<Loss>,
     pub uncopied_bytes: u64,
     /// The timestamp of the first record that is not copied.
     pub oldest_uncopied_ms: Option<Millis>,
+    /// When that record has arrived, on the wall clock. `None` also while copying is disabled.
+    uncopied_since_ms: Option<Millis>,
     /// The end of sealed segments that wait to be copied, and since when they do.
     pub backlog: Option<(Offset, Duration)>,
+}
+
+#[derive(Debug, Clone)]
+pub struct FailedRead {
+    offset: Offset,
+    piece: Piece,
+    pub failure: Failure,
 }
 
 #[derive(Debug, Clone)]
@@ -98,19 +107,26 @@ pub struct Failure {
     pub since: Duration,
 }
 
+impl Failure {
+    /// Updates what is `known` after an attempt that `began` at that time, and has ended with or without an `error`.
+    pub fn note(known: &mut Option<Self>, error: Option<TierError>, began: Duration) {
+        let since = known.as_ref().map_or(began, |failure| failure.since);
+        *known = error.map(|error| Self { error, since });
+    }
+}
+
 impl TierLeader {
     pub(super) fn start(storage: Arc<RemoteStorage>, prefix: String, leadership: Leadership) -> Arc<Self> {
-        let Leadership { log, term, had_manifest, is_restored, listener } = leadership;
+        let Leadership { log, term, expected, listener } = leadership;
         let term = Term { count: storage.count_leadership(), ..term };
         let changed = Arc::new(Notify::new());
         let leader = Arc::new(Self {
-            fence: Fence::new(prefix.clone(), term, RECENT_PIECES_MAX).into(),
+            fence: Fence::new(prefix.clone(), term, Limits::default()).into(),
             manifest: ArcSwapOption::empty(),
             status: Mutex::default(),
-            finished: Mutex::default(),
+            ahead: Mutex::default(),
             changed: Arc::clone(&changed),
-            had_manifest,
-            is_restored,
+            expected,
             listener: Weak::clone(&listener),
             wake: Arc::new(move || {
                 changed.notify_waiters();
@@ -156,6 +172,16 @@ impl TierLeader {
         self.status.lock().clone()
     }
 
+    /// How long the oldest record that is not copied has waited.
+    pub fn copy_lag(&self) -> Duration {
+        let now = self.storage.clock.earliest_ms();
+        plan::age(self.status.lock().uncopied_since_ms.unwrap_or(now), now)
+    }
+
+    pub fn copy_lag_max(&self) -> Duration {
+        plan::copy_lag_max(self.storage.store.config(), &self.log.config())
+    }
+
     /// Waits for the manifest, until an attempt to claim it has failed.
     pub async fn loaded(&self) -> TierResult<Arc<Manifest>> {
         let failure = || self.status.lock().failure.as_ref().map(|failure| Err(failure.error.clone()));
@@ -179,7 +205,7 @@ impl TierLeader {
                 return result;
             }
             // A download that an earlier leadership has started does not wake this one.
-            let changed = tokio::time::timeout(Duration::from_secs(1), changed);
+            let changed = tokio::time::timeout(PAUSE, changed);
             self.resigned.run_until_cancelled(changed).await.ok_or(TierError::ManifestUnknown)?.ok();
         }
     }
@@ -187,20 +213,37 @@ impl TierLeader {
     /// Compares the log before `end` with `manifest`.
     pub async fn compare_log(&self, manifest: &Manifest, end: Offset) -> Result<Comparison, Unusable> {
         let last = self.log.batch_before(end.min(manifest.end)).await?;
-        let start = self.log.log_start_offset();
-        let begins_later = !manifest.pieces.is_empty() && manifest.end < start;
-        // Epochs do not show a log that went back together with the metadata, because it uses them again.
-        if last.is_some_and(|last| manifest.lacks(&last)) || (self.is_restored && begins_later) {
-            return Ok(Comparison::Diverges);
-        }
-        Ok(plan::compare(manifest, start..end, |offset| self.log.epoch_of(offset)))
+        let offsets = self.log.log_start_offset()..end;
+        Ok(plan::compare(manifest, offsets, last, self.expected.is_restored, |offset| {
+            self.log.epoch_of(offset)
+        }))
+    }
+
+    /// Whether the bucket has the objects with these `offsets` (rule R2). Waits for the store as long as this broker leads.
+    pub async fn has_objects(self: &Arc<Self>, offsets: Range<Offset>) -> bool {
+        let leader = Arc::clone(self);
+        let ask = async move {
+            while !leader.has_resigned() {
+                let began = leader.storage.clock.elapsed();
+                let mut fence = leader.fence.lock().await;
+                let Err(error) = fence.find_missing(&leader.storage.store).await else {
+                    return fence
+                        .missing()
+                        .all(|(piece, _)| piece.end <= offsets.start || offsets.end <= piece.start);
+                };
+
+                drop(fence);
+                Failure::note(&mut leader.status.lock().failure, Some(error), began);
+                tokio::time::sleep(PAUSE).await;
+            }
+            false
+        };
+        self.storage.run(ask).await
     }
 
     /// Deletes the copied records before `before`. The next round deletes their objects.
     pub async fn delete_before(self: &Arc<Self>, before: Offset, who: &str) -> TierResult {
-        if self.storage.store.is_read_only() {
-            return Err(TierError::ReadOnly);
-        }
+        self.storage.store.check_writable()?;
         match self.loaded().await {
             // All that a lost manifest could list is deleted, or in the log.
             Err(error) if error.is_loss() && before >= self.log.log_start_offset() => {}
@@ -212,8 +255,11 @@ impl TierLeader {
             // Most requests that fail should have no effect.
             leader.storage.store.check().await?;
             let mut fence = leader.fence.lock().await;
+            unless_lost(fence.claim(&leader.storage.store).await)?;
             leader.trim(&mut fence, before, reason)?;
-            leader.commit(&mut fence).await
+            leader.commit(&mut fence).await?;
+            leader.note_loss(&fence);
+            Ok(())
         };
         self.storage.run(delete).await
     }

@@ -6,10 +6,9 @@ use std::task::{Poll, ready};
 
 use bytes::Bytes;
 
-use super::{Failure, TierLeader};
+use super::{FailedRead, Failure, TierLeader};
 use crate::log::{AbortedTransaction, Read, ReadCursor, ReadError, ReadOptions};
 use crate::protocol::records::batch;
-use crate::telemetry::events;
 use crate::tier::cache::{Key, Need};
 use crate::tier::error::{TierError, TierResult};
 use crate::tier::manifest::{Manifest, Piece};
@@ -18,17 +17,13 @@ use crate::tier::plan;
 use crate::tier::storage::RemoteStorage;
 use crate::tier::store::Bucket as _;
 use crate::types::Offset;
-use crate::types::checksum::crc32c;
-
-/// How many blocks are downloaded ahead of a reader that has finished one. They hide the latency of the store.
-const BLOCKS_AHEAD: usize = 8;
 
 /// A block in memory.
 pub(super) struct Loaded {
     pub key: Key,
     pub batches: Bytes,
     meta: Arc<PieceMeta>,
-    end: Offset,
+    offsets: Range<Offset>,
 }
 
 impl TierLeader {
@@ -41,22 +36,24 @@ impl TierLeader {
     ) -> Poll<TierResult<(Read, Vec<AbortedTransaction>)>> {
         let loaded = self.load(from)?;
         self.read_ahead(from);
-        let Loaded { key, batches, meta, end } = ready!(loaded);
+        let Loaded { key, batches, meta, offsets } = ready!(loaded);
         let (bytes, next) = select(&batches, from, options);
-        let (mut read, mut aborted) = (Read::default(), Vec::new());
+
+        let mut read = Read::default();
+        let mut aborted = Vec::new();
         if let Some(records) = batches.get(bytes).filter(|records| !records.is_empty()) {
             // With a slice, a client that does not read its response would hold the whole block outside of the cache's budget.
             read.chunks.push(Bytes::copy_from_slice(records));
-            (read.size_bytes, read.cursor) = (records.len(), Some(ReadCursor::at(next)));
+            read.size_bytes = records.len();
+            read.cursor = Some(ReadCursor::at(next));
             let overlaps =
                 |it: &&AbortedTransaction| it.last_offset >= from.get() && it.first_offset < next.get();
             aborted.extend(meta.aborted.iter().filter(overlaps));
         }
-        if next == end {
+
+        if next == offsets.end {
             self.storage.blocks.finish(&key);
-            let mut finished = self.finished.lock();
-            let [first, second, third, _] = *finished;
-            *finished = [Some(end), first, second, third];
+            self.ahead.lock().finish(offsets, self.storage.clock.elapsed());
         }
         Poll::Ready(Ok((read, aborted)))
     }
@@ -68,21 +65,23 @@ impl TierLeader {
         let manifest = self.manifest().ok_or(TierError::ManifestUnknown)?;
         let piece = &self.piece_with(&manifest, offset, local_start)?;
         let meta =
-            ready!(self.meta(piece, Need::Now)).map_err(|error| self.unreadable(offset..piece.end, error))?;
+            ready!(self.meta(piece, Need::Now)).map_err(|error| self.unreadable(offset, piece, error))?;
+
         let block = meta.blocks_from(offset).first().copied();
         let block = block.ok_or_else(|| TierError::Damaged(piece.meta_name(&self.prefix)))?;
         let key = (piece.log_name(&self.prefix), block.position);
-        let batches = ready!(self.block(key.clone(), block, Need::Now)).map_err(|error| {
-            let end = if matches!(error, TierError::Missing(_)) { piece.end } else { block.end };
-            self.unreadable(offset..end, error)
-        })?;
-        Poll::Ready(Ok(Loaded { key, batches, meta, end: block.end }))
+        let batches = ready!(self.block(key.clone(), block, Need::Now))
+            .map_err(|error| self.unreadable(offset, piece, error))?;
+
+        let start =
+            meta.blocks.iter().map(|earlier| earlier.end).rfind(|end| *end <= offset).unwrap_or(piece.start);
+        Poll::Ready(Ok(Loaded { key, batches, meta, offsets: start..block.end }))
     }
 
     fn piece_with(&self, manifest: &Manifest, offset: Offset, local_start: Offset) -> TierResult<Piece> {
         if let Some(start) = plan::start(Some(manifest), local_start).filter(|start| offset < *start) {
-            let (offset, end) = (offset.get(), self.log.log_end_offset());
-            return Err(ReadError::OffsetOutOfRange { offset, start, end }.into());
+            let end = self.log.log_end_offset();
+            return Err(ReadError::OffsetOutOfRange { offset: offset.get(), start, end }.into());
         }
         match manifest.pieces_from(offset).first() {
             Some(piece) if piece.start <= offset => Ok(*piece),
@@ -90,10 +89,10 @@ impl TierLeader {
         }
     }
 
-    /// Starts the next downloads for a reader at `from`. One that only looks at a few records causes one more, not many.
+    /// Starts the next downloads for a reader at `from`.
     fn read_ahead(&self, from: Offset) {
         let Some(manifest) = self.manifest() else { return };
-        let mut left = 1 + if self.finished.lock().contains(&Some(from)) { BLOCKS_AHEAD } else { 1 };
+        let mut left = 1 + self.ahead.lock().blocks_after(from);
         let local_start = self.log.log_start_offset();
         for piece in manifest.pieces_from(from).iter().take_while(|piece| piece.start < local_start) {
             if let Poll::Ready(Ok(meta)) = self.meta(piece, Need::Ahead) {
@@ -127,23 +126,24 @@ impl TierLeader {
         })
     }
 
-    /// Keeps the first offsets that cannot be read for health.
-    fn unreadable(&self, offsets: Range<Offset>, error: TierError) -> TierError {
-        let known = &mut self.status.lock().unreadable;
-        if known.as_ref().is_none_or(|(first, _)| offsets.start <= first.start) {
-            let since = known.as_ref().map_or(self.storage.clock.elapsed(), |(_, failure)| failure.since);
-            *known = Some((offsets, Failure { error: error.clone(), since }));
+    /// Keeps the first offset that cannot be read for health.
+    pub(super) fn unreadable(&self, offset: Offset, piece: &Piece, error: TierError) -> TierError {
+        let known = &mut self.status.lock().failed_read;
+        if known.as_ref().is_none_or(|first| offset <= first.offset) {
+            let since = known.as_ref().map_or(self.storage.clock.elapsed(), |first| first.failure.since);
+            *known =
+                Some(FailedRead { offset, piece: *piece, failure: Failure { error: error.clone(), since } });
         }
         error
     }
 
     /// Repeats a failed read, so that health shows its end also if the reader has given up.
-    pub(super) async fn retry_unreadable(&self) {
+    pub(super) async fn retry_failed_read(&self) {
         loop {
             tokio::time::sleep(self.storage.store.config().task_interval).await;
-            let Some((offsets, _)) = self.status().unreadable else { continue };
-            if let Ok(_) | Err(TierError::Log(_)) = self.wait(|| self.load(offsets.start)).await {
-                self.status.lock().unreadable = None;
+            let Some(offset) = self.status().failed_read.map(|read| read.offset) else { continue };
+            if let Ok(_) | Err(TierError::Log(_)) = self.wait(|| self.load(offset)).await {
+                self.status.lock().failed_read = None;
             }
         }
     }
@@ -151,12 +151,7 @@ impl TierLeader {
 
 async fn download(storage: Arc<RemoteStorage>, name: String, block: Block) -> TierResult<Bytes> {
     storage.downloads.pace(block.size_bytes, &storage.clock).await;
-    let range = block.position..block.position + block.size_bytes as u64;
-    let batches = transfer(&storage, storage.store.get_range(&name, range)).await?;
-    events::REMOTE_FETCHED_BYTES.add(batches.len() as f64);
-    // Rule R8.
-    let is_intact = batches.len() == block.size_bytes && crc32c(&batches) == block.crc32c;
-    if is_intact { Ok(batches) } else { Err(TierError::Damaged(name)) }
+    transfer(&storage, block.download(&storage.store, &name)).await
 }
 
 /// Makes a download in its turn. An object counts as missing only in the right bucket, because an operator may give up its records.
@@ -173,7 +168,8 @@ async fn transfer<T>(
 
 /// The bytes of a block that a read at `from` returns, and the offset after them.
 fn select(batches: &Bytes, from: Offset, options: ReadOptions) -> (Range<usize>, Offset) {
-    let (mut bytes, mut next) = (0..0, from);
+    let mut bytes = 0..0;
+    let mut next = from;
     for (header, batch) in batch::split(batches).map_while(Result::ok) {
         let fits =
             bytes.len() + batch.len() <= options.max_bytes || (bytes.is_empty() && options.min_one_batch);

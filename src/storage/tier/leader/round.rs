@@ -1,41 +1,44 @@
 //! The task of a leader: it claims the manifest, then carries out the [plan](crate::tier::plan) in rounds. A round without work touches
 //! neither the store nor the disk.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ketcd_base::debug;
+use ketcd_base::{debug, warn};
 
 use super::{Failure, TierLeader};
+use crate::config::TopicConfig;
 use crate::log::{ReadError, RemovalReason};
 use crate::tier::error::{TierError, TierResult};
-use crate::tier::fence::newest_manifest;
+use crate::tier::fence::{Fence, newest_manifest};
 use crate::tier::manifest::Manifest;
-use crate::tier::plan::{Comparison, Local, Planner, first_gap};
+use crate::tier::piece_writer::PieceWriter;
+use crate::tier::plan::{Comparison, Local, Planner};
 use crate::tier::store::Bucket as _;
-use crate::types::Offset;
+use crate::types::{Millis, Offset};
 
-/// The shortest and the longest pause after a failure. In between, it is as long as the failure has lasted.
-const RETRY: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(5));
+/// The pause after a failure is as long as the failure has lasted, within these limits.
+const RETRY_MIN: Duration = Duration::from_millis(50);
+const RETRY_MAX: Duration = Duration::from_secs(5);
 /// A round begins no further upload after this time, so that a long backlog leaves the disk step by step.
 const COMMIT_AFTER: Duration = Duration::from_secs(2);
 
 /// Runs until the leader resigns.
 pub(super) async fn run(leader: Arc<TierLeader>) {
-    let mut rounds = Rounds { leader: &leader, local: Local::default(), summarized: None, compared: None };
-    let rounds = async {
-        while !leader.has_resigned() {
-            let began = leader.storage.clock.elapsed();
-            // On the heap, because an idle partition should not hold the memory of an upload.
-            let outcome = Box::pin(rounds.next()).await;
-            let pause = leader.note_outcome(outcome, began);
-            leader.resigned.run_until_cancelled(tokio::time::sleep(pause)).await;
-        }
+    let rounds = Rounds {
+        leader: &leader,
+        config: leader.log.config(),
+        local: Local::default(),
+        summarized: None,
+        compared: None,
+        interrupted: None,
     };
-    tokio::join!(rounds, leader.resigned.run_until_cancelled(leader.retry_unreadable()));
+    tokio::join!(rounds.run(), leader.resigned.run_until_cancelled(leader.retry_failed_read()));
 }
 
 /// When the next round is due.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Next {
     Now,
     AfterInterval,
@@ -43,22 +46,40 @@ enum Next {
 
 struct Rounds<'a> {
     leader: &'a TierLeader,
+    config: Arc<TopicConfig>,
     local: Local,
     /// The offsets that `local.uncopied` is about.
-    summarized: Option<(Offset, Offset)>,
+    summarized: Option<Range<Offset>>,
     /// How the log relates to the manifest. Decided once: a log that was too short would grow past the manifest's end.
     compared: Option<Comparison>,
+    /// An upload that the next round continues.
+    interrupted: Option<Box<PieceWriter>>,
 }
 
 impl Rounds<'_> {
+    async fn run(mut self) {
+        let leader = self.leader;
+        while !leader.has_resigned() {
+            let began = leader.storage.clock.elapsed();
+            // On the heap, because an idle partition should not hold the memory of an upload.
+            let outcome = Box::pin(self.next()).await;
+            let pause = leader.note_outcome(outcome, began);
+            leader.resigned.run_until_cancelled(tokio::time::sleep(pause)).await;
+        }
+
+        if let Some(writer) = self.interrupted {
+            Box::pin(leader.abandon_upload(writer)).await;
+        }
+    }
+
     async fn next(&mut self) -> TierResult<Next> {
-        let (leader, store) = (self.leader, &self.leader.storage.store);
+        let leader = self.leader;
         let Some(manifest) = leader.manifest() else { return self.load_manifest().await };
-        if leader.resigned.run_until_cancelled(leader.starting.cancelled()).await.is_none()
-            || store.is_read_only()
-        {
+        let has_begun = leader.resigned.run_until_cancelled(leader.starting.cancelled()).await.is_some();
+        if !has_begun || leader.storage.store.is_read_only() {
             return Ok(Next::AfterInterval);
         }
+
         if self.compared.is_none() {
             let comparison = leader.compare_log(&manifest, leader.log.log_end_offset()).await;
             self.compared = Some(comparison.map_err(ReadError::from)?);
@@ -66,53 +87,69 @@ impl Rounds<'_> {
         if self.compared != Some(Comparison::Continues) {
             return Err(TierError::Diverged(manifest.end));
         }
+
         self.apply_retention().await?;
         leader.fence.lock().await.check_not_replaced()?;
+
         // A step that fails does not keep the later ones from finishing what is there.
         let copied = self.copy().await;
         let committed = leader.commit(&mut *leader.fence.lock().await).await;
         let evicted = self.evict().await;
-        let deleted = leader.delete_garbage().await;
-        copied.and_then(|next| committed.and(evicted).and(deleted).map(|()| next))
+        let cleaned = leader.clean_up().await;
+
+        let after_copy = copied?;
+        committed?;
+        match (after_copy.min(evicted?), cleaned) {
+            // Objects that cannot be deleted do not slow down the work on a backlog.
+            (Next::Now, Err(TierError::NotDeleted(_))) if leader.status.lock().backlog.is_some() => {
+                Ok(Next::Now)
+            }
+            (next, cleaned) => cleaned.map(|()| next),
+        }
     }
 
     async fn load_manifest(&mut self) -> TierResult<Next> {
-        let (leader, store) = (self.leader, &self.leader.storage.store);
+        let leader = self.leader;
+        let store = &leader.storage.store;
         if store.is_read_only() {
             store.check().await?;
             leader.publish(&Arc::new(newest_manifest(store, &leader.prefix).await?.unwrap_or_default()));
-        } else if let Err(error) = self.claim().await {
-            // Until the manifest is known, health counts all local records as not copied.
-            self.observe(Offset::ZERO).await?;
-            // The log may still be replaced before the role begins.
-            self.summarized.take_if(|_| !leader.has_begun());
-            return Err(error);
+            return Ok(Next::Now);
         }
-        Ok(Next::Now)
+
+        let mut fence = leader.fence.lock().await;
+        let claimed = self.claim(&mut fence).await;
+        match &claimed {
+            Ok(()) => leader.note_loss(&fence),
+            Err(error) => {
+                // Until the manifest is known, health counts all local records as not copied.
+                self.observe(Offset::ZERO).await?;
+                leader.note_failed_claim(&fence, error);
+            }
+        }
+
+        // The log may still be replaced before the role begins.
+        if !leader.has_begun() {
+            self.summarized = None;
+        }
+        claimed.map(|()| Next::Now)
     }
 
-    /// Commits nothing if evicted records are missing: the bucket may be an unfinished copy, whose newer manifest would then lose (rule R7).
-    async fn claim(&mut self) -> TierResult {
-        let (leader, mut fence) = (self.leader, self.leader.fence.lock().await);
+    async fn claim(&mut self, fence: &mut Fence) -> TierResult {
+        let leader = self.leader;
         let has_manifest = fence.claim(&leader.storage.store).await?;
         leader.log.ready().await.map_err(ReadError::from)?;
-        let (manifest, local_start) = (fence.wanted(), leader.log.log_start_offset());
-        if !has_manifest && leader.had_manifest && local_start > Offset::ZERO {
-            return Err(TierError::NoManifest(leader.prefix.clone()));
-        }
-        // Retention during an outage leaves a gap too, but only after pieces that have expired.
-        let has_gap = manifest.end < local_start && !leader.is_restored;
-        if has_gap && self.plan(manifest, |it| it.retained_from()).await? < manifest.end {
-            return Err(TierError::Gap(local_start));
-        }
-        leader.commit(&mut fence).await
+
+        let planner = self.planner(fence.wanted()).await?;
+        fence.check_claim(&leader.storage.store, has_manifest, leader.expected, planner).await?;
+        leader.commit(fence).await
     }
 
     /// Needs no store, so the disk does not fill up with expired records during an outage.
     async fn apply_retention(&mut self) -> TierResult {
         let leader = self.leader;
         let wanted = Arc::clone(leader.fence.lock().await.wanted());
-        let is_due = self.plan(&wanted, |planner| planner.retained_from()).await? > wanted.start;
+        let is_due = self.planner(&wanted).await?.retained_from() > wanted.start;
         // Rule S16.
         if is_due
             && leader.resigned.run_until_cancelled(leader.log.has_current_settings()).await == Some(true)
@@ -127,9 +164,10 @@ impl Rounds<'_> {
 
     async fn trim_expired(&mut self) -> TierResult {
         let mut fence = self.leader.fence.lock().await;
-        let (start, reason) = self
-            .plan(fence.wanted(), |planner| (planner.retained_from(), planner.retention_reason()))
-            .await?;
+        let planner = self.planner(fence.wanted()).await?;
+        let start = planner.retained_from();
+        let reason = planner.retention_reason();
+
         if start > fence.wanted().start {
             self.leader.trim(&mut fence, start, reason)?;
             self.leader.publish(fence.wanted());
@@ -138,67 +176,146 @@ impl Rounds<'_> {
     }
 
     async fn copy(&mut self) -> TierResult<Next> {
-        let (leader, clock) = (self.leader, &self.leader.storage.clock);
-        let wanted = async || Arc::clone(leader.fence.lock().await.wanted());
-        if self.plan(&*wanted().await, |planner| planner.should_roll()).await? {
+        let leader = self.leader;
+        let store = &leader.storage.store;
+        let wanted = Arc::clone(leader.fence.lock().await.wanted());
+        if self.planner(&wanted).await?.should_roll(store.config()) {
             leader.log.roll().await.map_err(ReadError::from)?;
             self.summarized = None;
         }
-        let mut until = None;
+
+        let Some(mut offsets) = self.next_piece().await? else { return Ok(Next::AfterInterval) };
+        store.check().await?;
+        let until = leader.storage.clock.elapsed() + COMMIT_AFTER;
         loop {
-            let Some(offsets) = self.plan(&*wanted().await, |planner| planner.next_piece()).await? else {
-                return Ok(Next::AfterInterval);
-            };
-            match until {
-                None => leader.storage.store.check().await?,
-                Some(until) if clock.elapsed() > until => return Ok(Next::Now),
-                Some(_) => {}
+            self.upload(offsets).await?;
+            match self.next_piece().await? {
+                Some(next) if self.interrupted.is_none() && leader.storage.clock.elapsed() < until => {
+                    offsets = next
+                }
+                Some(_) => return Ok(Next::Now),
+                None => return Ok(Next::AfterInterval),
             }
-            until.get_or_insert(clock.elapsed() + COMMIT_AFTER);
-            let version = leader.fence.lock().await.next_version();
-            let uploaded =
-                leader.storage.uploads.run(&leader.storage.store, leader.upload(offsets, version)).await;
-            let mut fence = leader.fence.lock().await;
-            let (piece, epochs, last_crc) = uploaded.inspect_err(|_| fence.note_orphans())?;
-            fence.add(piece, &epochs, last_crc);
         }
     }
 
-    async fn evict(&mut self) -> TierResult {
-        let Some(confirmed) = self.leader.fence.lock().await.confirmed().cloned() else { return Ok(()) };
-        let start = self.plan(&confirmed, |planner| planner.local_from()).await?;
-        self.leader.raise_local_start(start, RemovalReason::Eviction { copied_end: confirmed.end }).await;
-        Ok(())
+    /// The offsets to upload. An interrupted upload of other ones ends, for example because its records have expired.
+    async fn next_piece(&mut self) -> TierResult<Option<Range<Offset>>> {
+        let fence = self.leader.fence.lock().await;
+        let next = self.planner(fence.wanted()).await?.next_piece(fence.missing().map(|(piece, _)| piece));
+        drop(fence);
+
+        if let Some(writer) = self.interrupted.take_if(|writer| Some(&writer.offsets) != next.as_ref()) {
+            self.leader.abandon_upload(writer).await;
+        }
+        Ok(next)
+    }
+
+    /// An attempt in which the store has taken more parts is no failure.
+    async fn upload(&mut self, offsets: Range<Offset>) -> TierResult {
+        let leader = self.leader;
+        let mut writer = match self.interrupted.take() {
+            Some(writer) => writer,
+            None => leader.begin_upload(offsets).await?,
+        };
+
+        let sent_before = writer.upload.sent_parts();
+        let uploaded =
+            leader.storage.uploads.run(&leader.storage.store, leader.continue_upload(&mut writer)).await;
+        match uploaded {
+            Ok(()) => Ok(()),
+            Err(error @ TierError::Store(_)) if writer.upload.can_continue() => {
+                let has_progress = writer.upload.sent_parts() > sent_before;
+                self.interrupted = Some(writer);
+                if has_progress { Ok(()) } else { Err(error) }
+            }
+            Err(error) => {
+                leader.abandon_upload(writer).await;
+                Err(error)
+            }
+        }
+    }
+
+    async fn evict(&mut self) -> TierResult<Next> {
+        let leader = self.leader;
+        let mut fence = leader.fence.lock().await;
+        let Some(confirmed) = fence.confirmed().cloned() else { return Ok(Next::AfterInterval) };
+        let due_end = self.planner(&confirmed).await?.local_from();
+        let start = self.local.start;
+
+        let copied_end = fence.verify(&leader.storage.store, start..due_end).await?;
+        drop(fence);
+        leader.raise_local_start(copied_end, RemovalReason::Eviction { copied_end }).await;
+
+        let has_more = start < leader.log.log_start_offset() && copied_end < due_end;
+        Ok(if has_more { Next::Now } else { Next::AfterInterval })
     }
 
     /// Decides by `manifest` and the present state of the log.
-    async fn plan<T>(&mut self, manifest: &Manifest, decide: fn(Planner<'_>) -> T) -> TierResult<T> {
+    async fn planner<'p>(&'p mut self, manifest: &'p Manifest) -> TierResult<Planner<'p>> {
         self.observe(manifest.end).await?;
-        let (config, now) = (self.leader.log.config(), self.leader.storage.clock.earliest_ms());
-        Ok(decide(Planner { manifest, local: &self.local, config: &config, now }))
+        let now = self.leader.storage.clock.earliest_ms();
+        Ok(Planner { manifest, local: &self.local, config: &self.config, now })
     }
 
     /// Updates `local`, and the status, for a manifest that ends at `copied_end`.
     async fn observe(&mut self, copied_end: Offset) -> TierResult {
-        let (log, clock, local) = (&self.leader.log, &self.leader.storage.clock, &mut self.local);
-        local.start = log.log_start_offset();
-        (local.last_stable_offset, local.high_watermark) = (log.last_stable_offset(), log.high_watermark());
-        let (from, end) = (copied_end.max(local.start), log.log_end_offset());
-        if self.summarized != Some((from, end)) {
-            let (uncopied, oldest_ms) =
-                if from < end { log.summarize(from).await? } else { Default::default() };
-            local.uncopied = uncopied;
-            self.leader.status.lock().oldest_uncopied_ms = oldest_ms;
-            if self.summarized.replace((from, end)).is_none_or(|(_, before)| before != end) {
-                local.idle_since_ms = clock.earliest_ms();
-            }
+        let log = &self.leader.log;
+        self.local.start = log.log_start_offset();
+        self.local.last_stable_offset = log.last_stable_offset();
+        self.local.high_watermark = log.high_watermark();
+
+        let uncopied = copied_end.max(self.local.start)..log.log_end_offset();
+        if self.summarized.as_ref() != Some(&uncopied) {
+            self.summarize(uncopied.clone()).await?;
         }
-        let sealed = local.uncopied.iter().rfind(|it| it.is_sealed && !log.config().remote_copy_disable);
-        let mut status = self.leader.status.lock();
-        let earlier = status.backlog.filter(|(end, _)| *end > from);
-        status.backlog = sealed.map(|sealed| earlier.unwrap_or((sealed.end, clock.elapsed())));
-        status.uncopied_bytes = local.uncopied_bytes();
+        self.config = log.config();
+        self.update_status(uncopied.start);
         Ok(())
+    }
+
+    async fn summarize(&mut self, uncopied: Range<Offset>) -> TierResult {
+        let leader = self.leader;
+        let (segments, oldest_ms) = if uncopied.is_empty() {
+            Default::default()
+        } else {
+            leader.log.summarize(uncopied.start).await?
+        };
+        leader.status.lock().oldest_uncopied_ms = oldest_ms;
+
+        let now = leader.storage.clock.earliest_ms();
+        let arrived_ms = match oldest_ms {
+            // Only timestamps tell how long records have waited under earlier leaders, which have kept the limit.
+            Some(oldest_ms) if self.compared.is_none() => {
+                let lag_max_ms = Millis::try_from(leader.copy_lag_max().as_millis()).unwrap_or(Millis::MAX);
+                oldest_ms.clamp(now.saturating_sub(lag_max_ms), now)
+            }
+            _ => now,
+        };
+        self.local.arrivals.update(uncopied.start, &segments, arrived_ms);
+        self.local.uncopied = segments;
+
+        if self.summarized.as_ref().is_none_or(|before| before.end != uncopied.end) {
+            self.local.idle_since_ms = now;
+        }
+        self.summarized = Some(uncopied);
+        Ok(())
+    }
+
+    fn update_status(&self, uncopied_from: Offset) {
+        let mut status = self.leader.status.lock();
+        status.uncopied_bytes = self.local.uncopied_bytes();
+        if self.config.remote_copy_disable {
+            status.uncopied_since_ms = None;
+            status.backlog = None;
+            return;
+        }
+
+        status.uncopied_since_ms = self.local.arrivals.oldest_ms();
+        let sealed = self.local.uncopied.iter().rfind(|segment| segment.is_sealed);
+        let earlier = status.backlog.filter(|(end, _)| *end > uncopied_from);
+        status.backlog =
+            sealed.map(|sealed| earlier.unwrap_or((sealed.end, self.leader.storage.clock.elapsed())));
     }
 }
 
@@ -211,29 +328,37 @@ impl TierLeader {
         }
     }
 
-    async fn delete_garbage(&self) -> TierResult {
+    /// Looks for missing objects, and deletes those that are not needed.
+    async fn clean_up(&self) -> TierResult {
+        let store = &self.storage.store;
         let mut fence = self.fence.lock().await;
-        let gap = first_gap(fence.wanted(), self.log.log_start_offset());
-        if gap.is_some() {
-            fence.keep_orphans();
+        if self.damaged_piece().is_some_and(|(_, loss)| matches!(loss.error, TierError::Missing(_))) {
+            fence.request_listing();
         }
-        self.status.lock().gap = gap;
-        fence.delete_garbage(&self.storage.store).await
+
+        let known = fence.missing().count();
+        let listed = fence.compare_with_listing(store, self.log.log_start_offset()).await;
+        let pieces = fence.missing().count();
+        if pieces > known {
+            warn!(partition = %self.log.partition(), pieces, "pieces are missing in the bucket: those that the log has are uploaded again");
+        }
+        self.note_loss(&fence);
+
+        listed?;
+        fence.delete_garbage(store).await
     }
 
     /// Keeps the outcome of a round for health. Returns the pause before the next one.
     fn note_outcome(&self, outcome: TierResult<Next>, began: Duration) -> Duration {
-        let (interval, mut status) = (self.storage.store.config().task_interval, self.status.lock());
-        let since = status.failure.take().map_or(began, |failure| failure.since);
-        match outcome {
-            Ok(Next::Now) => Duration::ZERO,
-            Ok(Next::AfterInterval) => interval,
-            Err(error) => {
-                debug!(partition = %self.log.partition(), %error, "a round of tiering has failed");
-                status.failure = Some(Failure { error, since });
-                self.changed.notify_waiters();
-                (began - since).min(interval).clamp(RETRY.0, RETRY.1)
-            }
-        }
+        let interval = self.storage.store.config().task_interval;
+        let mut status = self.status.lock();
+        Failure::note(&mut status.failure, outcome.as_ref().err().cloned(), began);
+        let Some(Failure { error, since }) = &status.failure else {
+            return if matches!(outcome, Ok(Next::Now)) { Duration::ZERO } else { interval };
+        };
+
+        debug!(partition = %self.log.partition(), %error, "a round of tiering has failed");
+        self.changed.notify_waiters();
+        began.saturating_sub(*since).min(interval).clamp(RETRY_MIN, RETRY_MAX)
     }
 }

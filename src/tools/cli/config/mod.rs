@@ -13,7 +13,7 @@ use super::prelude::*;
 use crate::config::key::{Key, Support, Update};
 use crate::config::problem::Severity;
 use crate::config::registry::{BROKER_KEYS, TOPIC_KEYS, topic_synonym_of};
-use crate::config::{self, ConfigErrors, LoadOptions, Mode, Problem, Settings};
+use crate::config::{self, ConfigErrors, LoadOptions, Mode, Problem, Settings, StoreConfig};
 use crate::node::security::Security;
 use crate::sys;
 
@@ -147,17 +147,28 @@ impl SourceArgs {
 
     /// The loaded values; errors go to stderr.
     fn settings(&self) -> Outcome<Settings> {
-        self.settings_with(Vec::new())
+        let (settings, problems) = config::inspect(&self.options());
+        unless_errors(settings, problems)
     }
 
-    /// As [`Self::settings`], with the values of a command's flags.
-    pub(super) fn settings_with(&self, flags: Vec<config::Entry>) -> Outcome<Settings> {
-        let (settings, problems) = config::inspect(&LoadOptions { flags, ..self.options() });
-        if problems.iter().any(|problem| problem.severity == Severity::Error) {
-            return Err(refuse(&ConfigErrors { problems }));
-        }
-        Ok(settings)
+    /// The settings of the store, with the values of a command's flags. Other settings may be valid only in a broker's pod.
+    pub(super) fn store_with(&self, flags: Vec<config::Entry>) -> Outcome<StoreConfig> {
+        let (settings, mut problems) = config::inspect(&LoadOptions { flags, ..self.options() });
+        let is_given = self.config.is_some() || !self.set.is_empty();
+        problems.retain(|problem| {
+            // A file that cannot be read, or a misspelt name, may hide a setting of the store.
+            let name = problem.headline.split(' ').next().unwrap_or_default();
+            problem.headline.contains("remote.storage") || (is_given && BROKER_KEYS.get(name).is_none())
+        });
+        Ok(unless_errors(settings, problems)?.store())
     }
+}
+
+fn unless_errors(settings: Settings, problems: Vec<Problem>) -> Outcome<Settings> {
+    if problems.iter().any(|problem| problem.severity == Severity::Error) {
+        return Err(refuse(&ConfigErrors { problems }));
+    }
+    Ok(settings)
 }
 
 #[derive(Debug, Serialize)]

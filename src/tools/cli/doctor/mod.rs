@@ -52,10 +52,22 @@ pub struct DoctorArgs {
 struct Step {
     step: String,
     ok: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    warning: bool,
     detail: String,
     /// The broker configuration key to change.
     key: Option<String>,
     help: Option<String>,
+}
+
+impl Step {
+    const fn result(&self) -> &'static str {
+        match self {
+            Self { ok: false, .. } => "FAILED",
+            Self { warning: true, .. } => "warning",
+            _ => "ok",
+        }
+    }
 }
 
 /// Why a step failed; the place is the broker configuration key to change.
@@ -81,11 +93,17 @@ impl Report {
         self.0.push(Step {
             step: step.to_owned(),
             ok: value.is_some(),
+            warning: false,
             detail,
             key: fault.as_ref().and_then(|fault| fault.place.clone()),
             help: fault.and_then(|fault| fault.remedies.into_iter().next()),
         });
         value
+    }
+
+    /// Records a step that works, but may not do what the operator expects.
+    fn warn(&mut self, step: &str, detail: String) {
+        self.0.push(Step { step: step.to_owned(), ok: true, warning: true, detail, key: None, help: None });
     }
 
     /// The first failure, as the command's error.
@@ -123,7 +141,7 @@ pub async fn run(args: DoctorArgs) -> Outcome {
         store::check(&mut report, store, cluster.as_mut()).await;
     }
     args.common.output.list(&report.0, Table::new(&["STEP", "RESULT", "DETAIL"]).wide(&["KEY"]), |step| {
-        json!([step.step, if step.ok { "ok" } else { "FAILED" }, step.detail, step.key])
+        json!([step.step, step.result(), step.detail, step.key])
     })?;
     report.ended()
 }

@@ -3,25 +3,21 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use bytes::Bytes;
-use futures_util::{StreamExt as _, stream};
-
 use super::{Report, fault};
 use crate::admin::topic::deleted;
 use crate::cli::config::{load_options, refuse};
 use crate::cli::prelude::*;
 use crate::config::problem::Severity;
 use crate::config::{self, ConfigErrors, Mode, StoreConfig};
-use crate::tier::connect::connect;
-use crate::tier::{Bucket as _, Marker, Store, TierError};
+use crate::tier::connect::lifecycle::Lifecycle;
+use crate::tier::connect::{Checksums, connect};
+use crate::tier::{Bucket as _, Marker, PART_BYTES, Store, TierError};
 use crate::types::ids::encode_uuid;
 use crate::types::random;
 
 const URL: &str = "remote.storage.url";
 const FOLDER: &str = "doctor";
 const CONTENT: &[u8] = b"written by ketcd doctor";
-/// The smallest part of a multipart upload that S3 accepts.
-const PART_BYTES: usize = 5 << 20;
 
 #[derive(Debug, clap::Args)]
 pub struct StoreArgs {
@@ -57,7 +53,10 @@ pub async fn folder_of(cluster: &mut Cluster) -> Option<String> {
     let url = peer.broker_config_entry(id, URL).await.ok()?.filter(|url| !url.is_empty())?;
     let is_near =
         url.starts_with("file://") && peer.remote().is_some_and(|address| address.ip().is_loopback());
-    if is_near && connect(&StoreConfig { url: Some(url.clone()), ..StoreConfig::default() }).is_ok() {
+    if is_near
+        && connect(&StoreConfig { url: Some(url.clone()), ..StoreConfig::default() }, &Checksums::Sent)
+            .is_ok()
+    {
         return Some(url);
     }
     message!("the store {url} was not tried: run this in a broker's pod, or with its --config");
@@ -66,8 +65,18 @@ pub async fn folder_of(cluster: &mut Cluster) -> Option<String> {
 
 pub async fn check(report: &mut Report, config: StoreConfig, cluster: Option<&mut Cluster>) -> Option<()> {
     let url = config.url.clone().unwrap_or_default();
-    let connected = connect(&config).map(|_| (Probe(Store::new(config)), url));
+    let connected = connect(&config, &Checksums::Sent).map(|_| (Probe(Store::new(config)), url));
     let probe = report.note("store", connected.map_err(Error::failure))?;
+    let outcome = try_calls(report, &probe, cluster).await;
+
+    // They may explain a failure.
+    for warning in probe.0.warnings() {
+        report.warn("store settings", warning);
+    }
+    outcome
+}
+
+async fn try_calls(report: &mut Report, probe: &Probe, cluster: Option<&mut Cluster>) -> Option<()> {
     let markers = probe.0.markers().await.map_err(|error| probe.fault(&error));
     let markers = markers.map(|markers| (markers, "the bucket can be listed".to_owned()));
     let markers = report.note("store access", markers)?;
@@ -88,7 +97,39 @@ pub async fn check(report: &mut Report, config: StoreConfig, cluster: Option<&mu
     note("store list", probe.expect_listed(&small, true).await, "shows the new object at once");
     note("store read", probe.read_range(&small, 0).await, "a range of bytes");
     note("store multipart", probe.put_parts(&large).await, "2 parts");
-    note("store delete", probe.delete(&large).await.and(probe.delete(&small).await), "nothing is left")
+    let lifecycle = probe.0.lifecycle(&small).await;
+    note("store delete", probe.delete(&large).await.and(probe.delete(&small).await), "nothing is left");
+
+    match lifecycle {
+        Ok(Some(lifecycle)) => check_lifecycle(report, &lifecycle),
+        Ok(None) => {}
+        Err(error) => report.warn("store rules", format!("unknown: {error}")),
+    }
+    Some(())
+}
+
+fn check_lifecycle(report: &mut Report, lifecycle: &Lifecycle) {
+    if lifecycle.is_versioned && !lifecycle.expires_old_versions {
+        let detail = "the bucket has versioning, so deleted records are kept and paid for, unless a lifecycle rule expires noncurrent versions";
+        report.warn("store versioning", detail.to_owned());
+    }
+
+    let rules = if !lifecycle.harmful_rules.is_empty() {
+        let cause = format!(
+            "lifecycle rules expire or archive objects of the cluster: {}",
+            lifecycle.harmful_rules.join(", ")
+        );
+        Err(fault(
+            cause,
+            None,
+            "remove these rules: brokers delete by retention.ms, and stop tiering when their object in store/ is gone",
+        ))
+    } else if lifecycle.are_rules_known {
+        Ok("none removes objects of the cluster")
+    } else {
+        Ok("none removes all objects; to see those for single folders, allow s3:GetLifecycleConfiguration")
+    };
+    report.note("store rules", rules.map(|detail| ((), detail.to_owned())));
 }
 
 fn own_marker(cluster: &Cluster, markers: &[Marker]) -> Outcome<String> {
@@ -107,7 +148,10 @@ struct Probe(Store);
 
 impl Probe {
     fn fault(&self, error: &TierError) -> Error {
-        let cause = error.to_string();
+        let cause = match error {
+            TierError::NotDeleted(cause) => cause.clone(),
+            error => error.to_string(),
+        };
         let is_folder = self.0.config().url.as_ref().is_some_and(|url| url.starts_with("file:"));
         let (key, help) = match cause.split(' ').next() {
             _ if cause.contains("region") || cause.contains("AuthorizationHeaderMalformed") => {
@@ -143,7 +187,7 @@ impl Probe {
 
     async fn expect_listed(&self, path: &str, is_there: bool) -> Outcome {
         let names = self.0.list(FOLDER).await.map_err(|error| self.fault(&error))?;
-        let is_listed = names.iter().any(|name| name == path);
+        let is_listed = names.contains_key(path);
         let help =
             "tiered storage needs listings that are current: use another store, or no cache in front of it";
         (is_listed == is_there)
@@ -162,14 +206,13 @@ impl Probe {
     }
 
     async fn put_parts(&self, path: &str) -> Outcome {
-        let parts =
-            vec![Ok(Bytes::from(vec![0_u8; PART_BYTES]).into()), Ok(Bytes::from_static(CONTENT).into())];
-        self.0.put_parts(path, stream::iter(parts).boxed()).await.map_err(|error| self.fault(&error))?;
+        let parts = [&vec![0; PART_BYTES], CONTENT].concat();
+        self.0.put(path, parts.into()).await.map_err(|error| self.fault(&error))?;
         self.read_range(path, PART_BYTES as u64).await
     }
 
     async fn delete(&self, path: &str) -> Outcome {
-        self.0.delete(vec![path.to_owned()]).await.map_err(|error| self.fault(&error))?;
+        self.0.delete(&mut vec![path.to_owned()]).await.map_err(|error| self.fault(&error))?;
         self.expect_listed(path, false).await
     }
 }

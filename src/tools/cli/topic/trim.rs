@@ -1,9 +1,15 @@
 //! `ketcd topic trim`: DeleteRecords.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+
 use crate::admin::client::start::Start;
 use crate::admin::topic::usage::UsageQuery;
 use crate::cli::prelude::*;
 use crate::cli::terminal::input::can_confirm;
+use crate::client::reports::{UNREADABLE_OFFSET, UNREADABLE_TAG};
 
 /// Options of `ketcd topic trim`.
 #[derive(Debug, clap::Args)]
@@ -11,14 +17,18 @@ use crate::cli::terminal::input::can_confirm;
 Examples:
   ketcd topic trim orders --before end --yes          # delete all records, keep the topic
   ketcd topic trim orders --before 7d --yes           # delete records older than seven days
-  ketcd topic trim orders --partition 0 --before 1200 --yes")]
+  ketcd topic trim orders --partition 0 --before 1200 --yes
+  ketcd topic trim orders --partition 0 --unreadable 200-399 --yes   # as cluster health prints it")]
 pub struct TrimArgs {
     /// Name of the topic
     #[arg(value_name = "TOPIC")]
     topic: String,
     /// First offset to keep: OFFSET, end, -N (keep the last N), @MILLIS, RFC 3339 time, or an age such as 7d
-    #[arg(long, value_name = "WHERE", allow_hyphen_values = true)]
-    before: Start,
+    #[arg(long, value_name = "WHERE", allow_hyphen_values = true, required_unless_present = "unreadable")]
+    before: Option<Start>,
+    /// Give up only those records of a tiered topic at these offsets that the bucket has lost
+    #[arg(long, value_name = "FIRST-LAST", value_parser = offsets, conflicts_with = "before", requires = "partition")]
+    unreadable: Option<Range<i64>>,
     /// Only this partition (repeatable)
     #[arg(long, value_name = "N")]
     partition: Vec<i32>,
@@ -36,45 +46,114 @@ struct Trimmed {
     start_offset: i64,
 }
 
+/// What is requested of each partition.
+type Requests = BTreeMap<i32, DeleteRecordsPartition>;
+
+fn offsets(text: &str) -> Result<Range<i64>, &'static str> {
+    let range = text
+        .split_once('-')
+        .and_then(|(first, last)| Some(first.parse().ok()?..last.parse::<i64>().ok()?.checked_add(1)?));
+    range.filter(|range| !range.is_empty()).ok_or("must be the first and the last offset, such as 200-399")
+}
+
 /// Runs the command.
 pub async fn run(args: TrimArgs) -> Outcome {
-    let what = format!("delete the first records of {}", args.topic);
+    let which = if args.unreadable.is_some() { "give up the unreadable" } else { "delete the first" };
+    let what = format!("{which} records of {}", args.topic);
     can_confirm(args.yes, &what)?;
+
     let mut cluster = connect(&args.common.connect).await?;
     let mut topic = cluster.topic(&args.topic).await?;
-    let places = args.before.resolve(&mut cluster, &topic, &args.partition).await?;
-    topic.partitions.retain(|partition| places.contains_key(&partition.partition_index));
-    let bytes = UsageQuery { size: true, rate: None }.measure(&mut cluster, &[]).await.unwrap_or_default();
-    for (index, place) in &places {
-        let size = bytes.of(&args.topic, Some(*index)).size_bytes;
+    let requests = match &args.before {
+        Some(before) => plan_trim(&mut cluster, &topic, before, &args).await?,
+        None => plan_giving_up(&topic, &args)?,
+    };
+    topic.partitions.retain(|partition| requests.contains_key(&partition.partition_index));
+    if args.before.is_some() {
+        super::tiers::mention_bucket(&mut cluster, &topic).await;
+    }
+    confirm(args.yes, &what)?;
+
+    let trimmed = send(&mut cluster, &topic, &requests, &args).await?;
+    args.common
+        .output
+        .list(&trimmed, Table::new(&["PARTITION", "START"]), |it| json!([it.partition, it.start_offset]))
+}
+
+async fn plan_trim(
+    cluster: &mut Cluster,
+    topic: &MetadataResponseTopic,
+    before: &Start,
+    args: &TrimArgs,
+) -> Outcome<Requests> {
+    let places = before.resolve(cluster, topic, &args.partition).await?;
+    let bytes = UsageQuery { size: true, rate: None }.measure(cluster, &[]).await.unwrap_or_default();
+
+    let mut requests = Requests::new();
+    for (index, place) in places {
+        let size = bytes.of(&args.topic, Some(index)).size_bytes;
         let size =
             size.map(|size| format!(" (the replicas have {} now)", words::bytes(size))).unwrap_or_default();
         message!("{}-{index}: to delete the records before offset {}{size}", args.topic, place.offset);
+        requests.insert(index, DeleteRecordsPartition::default().with_offset(place.offset));
     }
-    super::tiers::mention_bucket(&mut cluster, &topic).await;
-    confirm(args.yes, &what)?;
+    Ok(requests)
+}
+
+fn plan_giving_up(topic: &MetadataResponseTopic, args: &TrimArgs) -> Outcome<Requests> {
+    let offsets = args.unreadable.clone().unwrap_or_default();
+    let request = DeleteRecordsPartition::default()
+        .with_offset(UNREADABLE_OFFSET)
+        .with_unknown_tagged_field(UNREADABLE_TAG, json!(offsets).to_string().into());
+
+    let mut requests = Requests::new();
+    for &index in &args.partition {
+        if topic.partitions.iter().all(|partition| partition.partition_index != index) {
+            return Err(Error::invalid(format!("topic {} has no partition {index}", args.topic)));
+        }
+        message!(
+            "{}-{index}: to give up the records from offset {} to {} that cannot be read; consumers then skip them",
+            args.topic,
+            offsets.start,
+            offsets.end - 1
+        );
+        requests.insert(index, request.clone());
+    }
+    Ok(requests)
+}
+
+async fn send(
+    cluster: &mut Cluster,
+    topic: &MetadataResponseTopic,
+    requests: &Requests,
+    args: &TrimArgs,
+) -> Outcome<Vec<Trimmed>> {
     let timeout_ms = cluster.timeout_ms();
-    let request = |partitions: Vec<i32>| {
-        let partitions = partitions.into_iter().map(|index| {
-            let offset = places.get(&index).map_or(0, |place| place.offset);
-            delete_records_request::DeleteRecordsPartition::default()
-                .with_partition_index(index)
-                .with_offset(offset)
-        });
-        let topic = delete_records_request::DeleteRecordsTopic::default().with_name(topic_name(&args.topic));
-        let topics = vec![topic.with_partitions(partitions.collect())];
-        DeleteRecordsRequest::default().with_timeout_ms(timeout_ms).with_topics(topics)
+    let request = |indexes: Vec<i32>| {
+        let partitions = indexes
+            .into_iter()
+            .filter_map(|index| Some(requests.get(&index)?.clone().with_partition_index(index)));
+        let topic = DeleteRecordsTopic::default()
+            .with_name(topic_name(&args.topic))
+            .with_partitions(partitions.collect());
+        DeleteRecordsRequest::default().with_timeout_ms(timeout_ms).with_topics(vec![topic])
     };
+
     let mut trimmed = Vec::new();
-    for response in cluster.call_leaders(&topic, request).await? {
+    for response in cluster.call_leaders(topic, request).await? {
         for result in response.topics.iter().flat_map(|topic| &topic.partitions) {
-            let what = format_args!("{}-{} was not trimmed", args.topic, result.partition_index);
+            let what = format!("{}-{} was not trimmed", args.topic, result.partition_index);
+            if args.unreadable.is_some() && result.error_code == ErrorCode::OffsetOutOfRange.code() {
+                return Err(Error::failure(format!(
+                    "{what}: these offsets do not cover a range of unreadable records"
+                ))
+                .help("ketcd cluster health prints the range"));
+            }
+
             cluster.check(what, result.error_code, &None)?;
             trimmed.push(Trimmed { partition: result.partition_index, start_offset: result.low_watermark });
         }
     }
     trimmed.sort_by_key(|partition| partition.partition);
-    args.common
-        .output
-        .list(&trimmed, Table::new(&["PARTITION", "START"]), |it| json!([it.partition, it.start_offset]))
+    Ok(trimmed)
 }

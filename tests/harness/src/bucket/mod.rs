@@ -12,11 +12,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
+use md5::{Digest as _, Md5};
 use object_store::aws::AmazonS3;
+use object_store::client::{HttpConnector as _, ReqwestConnector};
 use object_store::path::Path;
-use object_store::{ObjectMeta, ObjectStore as _, ObjectStoreExt as _};
+use object_store::signer::{HeaderValue, Method, SignedUrlOptions, Signer as _};
+use object_store::{ClientOptions, ObjectMeta, ObjectStore as _, ObjectStoreExt as _};
 use proxy::Proxy;
 pub use proxy::{Action, Call, Kind};
 use server::Server;
@@ -57,7 +61,12 @@ impl Bucket {
     pub fn start_in(_network: &Network) -> Result<Self, String> {
         let host = format!("{NET}.249.1");
         network::run("ip", &["addr", "replace", &format!("{host}/32"), "dev", "lo"])?;
-        Ok(Self::on(Arc::new(Server::start()?), &host))
+        Self::start_at(&host)
+    }
+
+    /// A bucket with a server of its own, at an address of the network namespace in which the test runs.
+    pub fn start_at(host: &str) -> Result<Self, String> {
+        Ok(Self::on(Arc::new(Server::start()?), host))
     }
 
     fn on(server: Arc<Server>, host: &str) -> Self {
@@ -144,6 +153,24 @@ impl Bucket {
         self.server.ask(|client| async move { client.delete(&path).await }).expect("the object is deleted");
     }
 
+    /// Sets `versioning` or `lifecycle` for all prefixes, so it needs [`Bucket::start_alone`].
+    pub fn configure(&self, subject: &'static str, xml: String) {
+        let response = self.server.ask(|client| async move {
+            let md5 = HeaderValue::try_from(BASE64_STANDARD.encode(Md5::digest(&xml))).unwrap();
+            let options = SignedUrlOptions::new().with_query([(subject, "")]);
+            let url = client
+                .signed_url_opts(Method::PUT, &Path::default(), crate::TIMEOUT, &options)
+                .await
+                .unwrap();
+
+            let request =
+                hyper::Request::put(url.as_str()).header("content-md5", md5).body(xml.into()).unwrap();
+            let options = ClientOptions::new().with_allow_http(true).with_no_system_certificates(true);
+            ReqwestConnector::default().connect(&options).unwrap().execute(request).await.unwrap().status()
+        });
+        assert!(response.is_success(), "{response}");
+    }
+
     /// All calls that have reached the proxy.
     pub fn calls(&self) -> Vec<Call> {
         self.proxy.state.lock().calls.clone()
@@ -211,7 +238,7 @@ impl Drop for Bucket {
         state.releases.clear();
         if std::thread::panicking() {
             eprintln!("last calls to the bucket:");
-            for Call { number, kind, name } in &state.calls[state.calls.len().saturating_sub(30)..] {
+            for Call { number, kind, name, .. } in &state.calls[state.calls.len().saturating_sub(30)..] {
                 eprintln!("{number} {kind:?} {name}");
             }
         }

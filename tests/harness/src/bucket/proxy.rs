@@ -25,8 +25,10 @@ type Rule = Box<dyn FnMut(&Call) -> Action + Send>;
 /// What a call does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// Reads an object, a range of it, or its size.
+    /// Reads an object, or a range of it.
     Get,
+    /// Reads the size of an object.
+    Head,
     List,
     /// Makes an object visible: a single PUT, or the completion of a multipart upload.
     Put,
@@ -47,6 +49,7 @@ pub struct Call {
     pub kind: Kind,
     /// The object or the listed prefix, below the bucket's URL. Of a deletion of several objects, it is the first one.
     pub name: String,
+    pub has_checksum: bool,
 }
 
 /// What the proxy does with a call.
@@ -55,6 +58,10 @@ pub enum Action {
     Pass,
     /// Answers 503 without applying the call.
     Refuse,
+    /// Answers with this status and this code of S3, without applying the call.
+    Answer(u16, &'static str),
+    /// Changes one bit of the request's body.
+    FlipBit,
     /// Applies the call and answers 503.
     LoseResponse,
     /// Never applies the call, and refuses it at the release.
@@ -109,18 +116,15 @@ impl Proxy {
     }
 
     async fn answer(self: Arc<Self>, request: Request<Incoming>) -> Response<Body> {
-        self.try_answer(request.map(Either::Left)).await.unwrap_or_else(|| {
-            let text = "<Error><Code>ServiceUnavailable</Code><Message>The proxy refuses.</Message></Error>";
-            let mut response = Response::new(Either::Right(Full::from(text)));
-            *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
-            response
-        })
+        self.try_answer(request.map(Either::Left)).await.unwrap_or_else(|| refusal(503, "ServiceUnavailable"))
     }
 
     async fn try_answer(&self, mut request: Request<Body>) -> Option<Response<Body>> {
         let kind = kind_of(&request);
         let name = self.name_of(kind, &mut request).await?;
-        let (call, action, release) = self.decide(kind, name);
+        let has_checksum =
+            request.headers().keys().any(|header| header.as_str().starts_with("x-amz-checksum-"));
+        let (call, action, release) = self.decide(kind, name, has_checksum);
         if action != Action::Pass {
             buffer(request.body_mut()).await?;
         }
@@ -132,6 +136,12 @@ impl Proxy {
         let response = match action {
             Action::Pass => self.forward(request).await,
             Action::Refuse => None,
+            Action::Answer(status, code) => Some(refusal(status, code)),
+            Action::FlipBit => {
+                let mut body = buffer(request.body_mut()).await?.to_vec();
+                *body.last_mut()? ^= 1;
+                self.forward(request.map(|_| Either::Right(body.into()))).await
+            }
             Action::LoseResponse => self.apply(request).await.and(None),
             Action::Hang => {
                 hold.await;
@@ -165,9 +175,9 @@ impl Proxy {
     }
 
     /// Records the call. The receiver ends at the next release.
-    fn decide(&self, kind: Kind, name: String) -> (Call, Action, oneshot::Receiver<()>) {
+    fn decide(&self, kind: Kind, name: String, has_checksum: bool) -> (Call, Action, oneshot::Receiver<()>) {
         let mut state = self.state.lock();
-        let call = Call { number: state.calls.len(), kind, name };
+        let call = Call { number: state.calls.len(), kind, name, has_checksum };
         state.calls.push(call.clone());
         let action = state.rule.as_mut().map_or(Action::Pass, |rule| rule(&call));
         let (sender, release) = oneshot::channel();
@@ -196,6 +206,13 @@ impl Proxy {
     }
 }
 
+fn refusal(status: u16, code: &str) -> Response<Body> {
+    let text = format!("<Error><Code>{code}</Code><Message>The proxy refuses.</Message></Error>");
+    let mut response = Response::new(Either::Right(Full::from(text)));
+    *response.status_mut() = StatusCode::from_u16(status).expect("a status of HTTP");
+    response
+}
+
 /// Reads a body into memory, so that it no longer needs its connection.
 async fn buffer(body: &mut Body) -> Option<Bytes> {
     let bytes = match body {
@@ -220,6 +237,7 @@ fn kind_of(request: &Request<Body>) -> Kind {
         Method::POST | Method::PUT => Kind::Put,
         Method::DELETE if has("uploadId") => Kind::Abort,
         Method::DELETE => Kind::Delete,
+        Method::HEAD => Kind::Head,
         _ if has("list-type") => Kind::List,
         _ => Kind::Get,
     }

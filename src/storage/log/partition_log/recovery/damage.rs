@@ -12,6 +12,7 @@ use std::sync::atomic::Ordering;
 
 use super::open;
 use crate::log::error::{AppendError, Unusable};
+use crate::log::format::empty::empty_batches;
 use crate::log::format::file_names::SegmentFile;
 use crate::log::format::offset;
 use crate::log::partition_log::Log;
@@ -93,16 +94,13 @@ impl Log {
     }
 
     /// Appends empty batches so that the next record gets the offset `to`.
-    fn skip(self: &Arc<Self>, state: &mut WriterState, mut from: i64, to: i64) -> Result<(), Unusable> {
+    fn skip(self: &Arc<Self>, state: &mut WriterState, from: i64, to: i64) -> Result<(), Unusable> {
         let epoch = self.latest_epoch().unwrap_or(LeaderEpoch(0));
-        while from < to {
-            let until = to.min(from + i64::from(i32::MAX));
-            let empty = empty_batch(from, until, epoch.get());
-            self.append_here(state, empty.into(), epoch).map_err(|error| match error {
+        for empty in empty_batches(from..to, epoch.get()) {
+            self.append_here(state, empty, epoch).map_err(|error| match error {
                 AppendError::Unusable(unusable) => unusable,
                 other => Unusable::Io(Arc::new(io::Error::other(other.to_string()))),
             })?;
-            from = until;
         }
         Ok(())
     }
@@ -198,17 +196,6 @@ impl Log {
         }
         Ok(false)
     }
-}
-
-/// A batch without records that covers the offsets from `from` to before `to`, at most 2^31 - 1 (`DefaultRecordBatch.writeEmptyHeader`).
-pub(super) fn empty_batch(from: i64, to: i64, epoch: i32) -> Vec<u8> {
-    let mut header = BatchHeader {
-        base_offset: from,
-        partition_leader_epoch: epoch,
-        last_offset_delta: i32::try_from(to - from - 1).unwrap_or(i32::MAX),
-        ..BatchHeader::EMPTY
-    };
-    header.write(&[])
 }
 
 /// Whether a good batch with later offsets follows the position where a scan stopped.

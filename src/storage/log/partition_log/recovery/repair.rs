@@ -6,7 +6,8 @@
 use std::io;
 use std::sync::Arc;
 
-use super::damage::{empty_batch, good_batch, next_good_batch};
+use super::damage::{good_batch, next_good_batch};
+use crate::log::format::empty::empty_batch;
 use crate::log::format::file_names::SegmentFile;
 use crate::log::format::offset;
 use crate::log::log_dir::gate;

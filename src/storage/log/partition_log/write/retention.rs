@@ -71,14 +71,26 @@ impl Log {
         reason: RemovalReason,
     ) -> Result<(), Unusable> {
         self.writer(state)?;
+        let is_follower = matches!(reason, RemovalReason::LeaderStart { .. });
         let permit = self.permit(reason, self.log_start_offset().get()..start.get())?;
         self.set_log_start(&permit, start.get());
         self.change_epochs(|epochs| epochs.truncate_from_start(start.get()));
         if self.config_ref().remote_storage_enable {
             // The disk may be small. After a failure, the next retention check tries again.
             let _ = self.retain(state, self.log_dir().clock.earliest_ms());
+
+            // Only the leader closes segments in order to copy them, so a follower's would keep its evicted records until it is full.
+            if is_follower && self.begins_in_active_segment() {
+                self.writer(state)?.roll(self, &self.config())?;
+            }
         }
         Ok(())
+    }
+
+    fn begins_in_active_segment(&self) -> bool {
+        let segments = self.segments_ref();
+        let active = segments.as_ref().and_then(|all| all.last());
+        active.is_some_and(|active| active.base_offset() < self.log_start_offset().get())
     }
 
     /// Whether an open log has segments before its start offset.

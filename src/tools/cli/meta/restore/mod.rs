@@ -1,13 +1,16 @@
 //! `ketcd meta restore`.
 
 mod bucket;
+mod contents;
+mod copied;
 mod ownership;
 mod plan;
 mod summary;
 
 use std::path::{Path, PathBuf};
 
-use self::bucket::{BucketArgs, Contents};
+use self::bucket::BucketArgs;
+use self::contents::Contents;
 use self::ownership::OwnershipArgs;
 use self::plan::RestorePlan;
 use super::backup::{describe, file_at, read_backup};
@@ -75,6 +78,8 @@ struct Source {
     place: String,
     /// `None` for a file.
     store: Option<Store>,
+    /// The folders in the store that lack objects.
+    incomplete: Vec<String>,
 }
 
 impl Source {
@@ -102,8 +107,11 @@ async fn read_source(args: &RestoreArgs) -> Outcome<Source> {
         if args.bucket.backup.is_some() {
             return Err(Error::invalid("--backup names an object, so it needs the URL of a bucket"));
         }
+        if args.bucket.give_up_missing {
+            return Err(Error::invalid("--give-up-missing needs the URL of a bucket"));
+        }
         let (backup, path) = newest(&args.from)?;
-        return Ok(Source { backup, place: path.display().to_string(), store: None });
+        return Ok(Source { backup, place: path.display().to_string(), store: None, incomplete: Vec::new() });
     };
     if args.from.len() > 1 {
         return Err(Error::invalid("name either one bucket, or files and directories"));
@@ -112,7 +120,12 @@ async fn read_source(args: &RestoreArgs) -> Outcome<Source> {
     let contents = Contents::read(&store, args.bucket.backup.as_deref()).await?;
     message!("{url}: {}", describe(&contents.backup));
     summary::print(&contents);
-    Ok(Source { backup: contents.backup, place: url.to_owned(), store: Some(store) })
+    Ok(Source {
+        incomplete: contents.incomplete_folders(),
+        backup: contents.backup,
+        place: url.to_owned(),
+        store: Some(store),
+    })
 }
 
 /// Starts the embedded store of a data directory. A missing one is created only if `creates` is set.

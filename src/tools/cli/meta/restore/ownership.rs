@@ -4,7 +4,7 @@ use crate::cli::prelude::*;
 use crate::metadata::backup::Backup;
 use crate::metadata::image::{ClusterImage, ConfigEntity};
 use crate::metadata::keys::{ConfigValue, Key};
-use crate::metadata::tiers::{LOGS_LOST, READ_ONLY, STORE_ID};
+use crate::metadata::tiers::{LOGS_LOST, READ_ONLY, RESTORED_LOG, STORE_ID};
 
 /// What a restore does about the bucket.
 #[derive(Debug, clap::Args)]
@@ -59,7 +59,12 @@ impl OwnershipArgs {
         ];
         let entries =
             entries.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned())));
-        let value = ConfigValue { entries: entries.collect() };
+        let mut value = ConfigValue { entries: entries.collect() };
+        if let Some(earlier) = restored.config(&ConfigEntity::RemoteStore) {
+            value.entries.extend(
+                earlier.as_ref().clone().into_iter().filter(|(name, _)| name.starts_with(RESTORED_LOG)),
+            );
+        }
         if !value.entries.is_empty() {
             backup.put(&Key::Config(ConfigEntity::RemoteStore), value);
         }

@@ -95,7 +95,7 @@ impl RestorePlan {
 }
 
 async fn write(source: Source, stored: &StoredCluster, present: &TargetState, args: &RestoreArgs) -> Outcome {
-    let Source { mut backup, place, store } = source;
+    let Source { mut backup, place, store, incomplete } = source;
     let failed = |error| args.etcd.error(&error);
     let purpose = if args.replace { Purpose::Replace } else { Purpose::Restore };
     if !copy::admits(stored, present, &backup, purpose).await.map_err(failed)? {
@@ -104,6 +104,16 @@ async fn write(source: Source, stored: &StoredCluster, present: &TargetState, ar
     }
 
     args.ownership.check(&present.image, &backup.image(), store.is_some())?;
+    // Brokers that have kept their disks may upload the missing pieces again.
+    if !incomplete.is_empty() && !args.bucket.give_up_missing && !args.replace {
+        return Err(Error::failure(format!(
+            "objects of {} are missing: nothing was written",
+            count(incomplete.len(), "partition")
+        ))
+        .help("bring them back, or let the copy of the bucket finish, and repeat the command")
+        .help("to go on without their records, add --give-up-missing"));
+    }
+
     let store_id = match &store {
         Some(store) if args.ownership.take_over => {
             copy::check_writable(stored).await.map_err(failed)?;
@@ -111,6 +121,9 @@ async fn write(source: Source, stored: &StoredCluster, present: &TargetState, ar
             let marker = Marker::new(&backup.cluster_id);
             bucket::take_over(store, &marker).await?;
             message!("The bucket is taken over: brokers with the earlier metadata no longer change it.");
+            if args.bucket.give_up_missing {
+                bucket::give_up_missing(store, &marker, &incomplete).await?;
+            }
             Some(marker.store_id)
         }
         Some(store) => Some(bucket::store_id(store, &backup.cluster_id).await?),
@@ -144,7 +157,14 @@ fn print_changes(present: &TargetState, backup: &Backup) {
     differences.retain(|one| !matches!(one.key, Key::BrokerMeta(_) | Key::Config(ConfigEntity::Applied(_))));
     // The flags decide about the store, and restored offsets apply only where their log is lost.
     differences.retain(|one| {
-        !matches!(one.key, Key::Config(ConfigEntity::RemoteStore | ConfigEntity::RestoredOffsets(..)))
+        !matches!(
+            one.key,
+            Key::Config(
+                ConfigEntity::RemoteStore
+                    | ConfigEntity::RestoredOffsets(..)
+                    | ConfigEntity::RestoredStartOffsets(..)
+            )
+        )
     });
     let (harmful, others): (Vec<_>, Vec<_>) = differences.iter().partition(|one| one.harm.is_some());
     print_list("These changes can delete records or grant access:", harmful.iter().map(|one| &one.what));

@@ -4,18 +4,20 @@ use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 
-use super::bucket::{Contents, CopiedRecords};
+use super::contents::{Contents, GroupOffsets};
+use super::copied::{CopiedRecords, ManifestState};
 use super::plan::print_list;
 use crate::broker::admin::topics::is_internal;
 use crate::cli::prelude::*;
 use crate::metadata::image::{ClusterImage, ConfigEntity, TopicImage};
+use crate::tier::{Loss, TierError};
 
 const ALWAYS_LOST: [&str; 5] = [
     "the brokers' configuration: start them with the same log.retention.* as before, or a shorter retention deletes records",
-    "changes of the metadata and of committed offsets after their last backup",
+    "changes of the metadata, of offsets and of remote.storage.backup.topics after their last backup",
     "the records after the copied ones; new records get their offsets",
     "the atomicity of the last transactions: each partition ends at another time, which may be inside of one",
-    "open transactions, the members of groups, and the progress of share groups",
+    "open transactions, the members of groups, and what share groups have acknowledged after their start offsets",
 ];
 
 const OFFSETS_ON_DISKS: &str = "If brokers still have a group's offsets, those stay instead. A group that has read other records than the bucket has skips those there: move it back with ketcd group seek.";
@@ -23,6 +25,7 @@ const OFFSETS_ON_DISKS: &str = "If brokers still have a group's offsets, those s
 pub fn print(contents: &Contents) {
     print_list("Comes back:", restored(contents).iter());
     print_list("Lost, unless brokers still have it:", lost(contents).iter());
+    print_list("Missing in the bucket:", missing(contents).iter());
     message!("{OFFSETS_ON_DISKS}");
     let image = &contents.image;
     let replicas = image.partitions().flat_map(|(.., state)| &state.replicas);
@@ -34,7 +37,7 @@ fn topics(image: &ClusterImage) -> impl Iterator<Item = &TopicImage> {
     image.topic_names.values().filter_map(|id| image.topics.get(id)).map(AsRef::as_ref)
 }
 
-fn restored(Contents { image, partitions, groups, .. }: &Contents) -> Vec<String> {
+fn restored(Contents { image, partitions, logs, groups, .. }: &Contents) -> Vec<String> {
     let users = image.configs.keys().filter(|entity| matches!(entity, ConfigEntity::User(_))).count();
     let mut lines = vec![format!(
         "{}, {}, {}, and all dynamic settings and quotas",
@@ -44,37 +47,69 @@ fn restored(Contents { image, partitions, groups, .. }: &Contents) -> Vec<String
     )];
     for topic in topics(image) {
         for ((_, index), copied) in partitions.range((topic.id, 0)..=(topic.id, i32::MAX)) {
-            lines.extend(copied.iter().map(|copied| format!("{}-{index}: {}", topic.name, records(copied))));
+            lines.push(format!("{}-{index}: {}", topic.name, records(copied)));
+        }
+        for ((_, index), end) in logs.range((topic.id, 0)..=(topic.id, i32::MAX)) {
+            lines.push(format!("{}-{index}: its backup, up to offset {}", topic.name, end - 1));
         }
     }
-    lines.extend(groups.iter().map(|(group, (all, capped))| {
+    lines.extend(groups.iter().map(|(group, GroupOffsets { count: all, capped })| {
         format!("group {group}: {}, {capped} moved back to the end of the partition", count(*all, "offset"))
     }));
     lines
 }
 
-fn records(CopiedRecords { offsets, last_ms, .. }: &CopiedRecords) -> String {
+fn records(CopiedRecords { offsets, last_ms, missing, .. }: &CopiedRecords) -> String {
     if offsets.is_empty() {
         return format!("no records; the next offset is {}", offsets.end);
     }
     let time =
         last_ms.and_then(|ms| Timestamp::from_second(ms / 1000).ok()).map(|time| format!(", until {time}"));
-    format!("offsets {} to {}{}", offsets.start, offsets.end - 1, time.unwrap_or_default())
+    let except = if missing.is_empty() { "" } else { ", except the missing ones below" };
+    format!("offsets {} to {}{}{except}", offsets.start, offsets.end - 1, time.unwrap_or_default())
 }
 
-fn lost(Contents { image, partitions, damaged, unknown, .. }: &Contents) -> Vec<String> {
+fn lost(Contents { image, logs, damaged, unknown, .. }: &Contents) -> Vec<String> {
     let mut lines = ALWAYS_LOST.map(str::to_owned).to_vec();
     let untiered = topics(image).filter(|topic| !image.is_tiered(topic) && !is_internal(topic.name.as_str()));
-    lines.extend(untiered.map(|topic| format!("all records of topic {}, which is not tiered", topic.name)));
-    lines.extend(partitions.iter().filter_map(|((topic, index), copied)| {
-        let (name, error) = (&image.topics.get(topic)?.name, copied.as_ref().err()?);
-        Some(format!("{name}-{index}: {error}; bring its folder back from a copy first; without a folder it begins again, empty"))
-    }));
-    lines.extend(damaged.iter().map(|name| {
-        format!("the committed offsets in {name}, which is damaged; earlier ones are used if there are any")
-    }));
+    let untiered = untiered.filter(|topic| logs.keys().all(|(id, _)| *id != topic.id));
+    lines.extend(
+        untiered.map(|topic| {
+            format!("all records of topic {}, which is not tiered and has no backup", topic.name)
+        }),
+    );
+    lines.extend(
+        damaged.iter().map(|name| {
+            format!("the backup {name}, which is damaged; an earlier one is used if there is any")
+        }),
+    );
     lines.extend(
         unknown.iter().map(|folder| format!("the topic of the folder {folder}, which this metadata lacks")),
     );
+    lines
+}
+
+fn missing(Contents { image, partitions, .. }: &Contents) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (topic, index, state) in image.partitions() {
+        let Some(copied) = partitions.get(&(topic.id, index)) else { continue };
+        let name = format!("{}-{index}", topic.name);
+        for Loss { offsets, error } in &copied.missing {
+            lines.push(format!(
+                "{name}: offsets {} to {}, because {error}",
+                offsets.start,
+                offsets.end.get() - 1
+            ));
+        }
+
+        let had_manifest = state.manifest_in == Some(image.tier_generation(topic.id));
+        let error = match &copied.manifest {
+            ManifestState::Lost(error) => error.clone(),
+            ManifestState::Absent if had_manifest => TierError::NoManifest(copied.folder.clone()),
+            ManifestState::Absent | ManifestState::Intact => continue,
+        };
+        let repair = error.repair();
+        lines.push(format!("{name}: {error}; {repair}, or the partition begins again, empty"));
+    }
     lines
 }

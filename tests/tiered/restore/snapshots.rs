@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use harness::{Broker, client, copy_directory, directory, eventually_blocking, program};
 use tempfile::TempDir;
 
-use super::fixture::{pause_for_rounds, run, topic_settings};
-use super::partition::{Partition, bytes_of};
+use crate::tiered::fixture::{pause_for_rounds, run, topic_settings};
+use crate::tiered::partition::{Partition, bytes_of};
 
 struct RolledBack {
     broker: Broker,

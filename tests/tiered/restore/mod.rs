@@ -1,5 +1,10 @@
 //! A cluster from its bucket alone.
 
+mod applications;
+mod backups;
+mod incomplete;
+mod snapshots;
+
 use harness::bucket::{Action, Kind, REGION};
 use harness::client::{self, code, named, text};
 use harness::cluster::PREFIX;
@@ -14,11 +19,10 @@ use ketcd::client::messages::{
 };
 use ketcd::protocol::error::ErrorCode;
 
-use super::damage::remove_folder;
 use super::fixture::{Tiered, pause_for_rounds, run, topic_settings};
 use super::partition::{END, FIRST_UNCOPIED, Partition};
 
-const OFTEN: &str = "remote.storage.backup.interval.ms=100";
+const OFTEN: &str = "remote.storage.backup.interval.ms=500";
 const TAKE_OVER: &str = "--cluster ketcd --take-over --yes";
 
 /// Runs `ketcd meta restore` with the cluster's etcd.
@@ -270,7 +274,8 @@ fn rehearsal_changes_no_object_of_the_running_cluster() {
             &["has the original cluster"],
         );
         until_idle(tiered);
-        let changes = |tiered: &Tiered| tiered.count(|call| ![Kind::Get, Kind::List].contains(&call.kind));
+        let changes =
+            |tiered: &Tiered| tiered.count(|call| ![Kind::Get, Kind::Head, Kind::List].contains(&call.kind));
         let before = changes(tiered);
         // Consumers repeat their commits.
         commit(tiered, "readers", "t", 3).await;
@@ -449,7 +454,7 @@ fn partition_whose_folder_is_gone_is_named_and_begins_again() {
             })
         });
         lose_everything(tiered).await;
-        let objects = remove_folder(tiered);
+        let objects = tiered.remove_folder();
         assert_prints(&restore(tiered, TAKE_OVER), 0, &["t-0: the manifest of", "is missing"]);
         start_brokers(tiered).await;
         partition.write(0..3).await;
@@ -497,4 +502,30 @@ async fn broker_with_an_embedded_store_comes_back_from_a_folder() {
     partition.until_local_start(8).await;
     partition.assert_has(0..9).await;
     eventually_blocking("health is good", || broker.run(&["cluster", "health"]).code == 0);
+}
+
+#[test]
+fn empty_broker_beside_the_bucket_of_a_lost_cluster_waits_for_the_restore() {
+    run(1, &[], async |tiered| {
+        let partition = tiered.create_evicted(&[1]).await;
+        until_announced(tiered, &["t-0: offsets 0 to 5"]);
+        lose_everything(tiered).await;
+
+        let broker = tiered.cluster.at(1);
+        let from = broker.line_count();
+        broker.spawn();
+        broker.wait_for_line(from, "brings it back; to begin a new cluster");
+        assert_eq!(tiered.cluster.etcd.keys(PREFIX).await, []);
+
+        // A job has the variables of a broker, but is not in its pod.
+        restore(
+            tiered,
+            &format!(
+                "{TAKE_OVER} --set node.id={{ordinal}} --set admin.metrics.token=${{file:/no/such/file}}"
+            ),
+        )
+        .ok();
+        tiered.cluster.at(1).wait_until_it_serves(from);
+        partition.assert_has(0..6).await;
+    });
 }

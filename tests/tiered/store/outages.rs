@@ -7,8 +7,8 @@ use harness::client::{self, fetch_partition, now_ms, values_of};
 use harness::{Weight, eventually, pause};
 use ketcd::protocol::error::ErrorCode;
 
-use super::fixture::{reads_records, run, topic_settings};
-use super::partition::{END, LOCAL_START, bytes_of, value};
+use crate::tiered::fixture::{reads_records, run, topic_settings};
+use crate::tiered::partition::{END, LOCAL_START, bytes_of, value};
 
 /// The wait of a fetch that only records can end.
 const LONG_MS: i32 = 600_000;

@@ -5,17 +5,8 @@ use harness::cluster::PREFIX;
 use harness::{Bucket, eventually};
 use ketcd::protocol::records::batch::patch_crc;
 
-use super::fixture::{KEEP_LOCAL, Tiered, run};
-use super::partition::{FIRST_UNCOPIED, LOCAL_START, Partition};
-
-/// Flips a bit of an object, and returns its content from before.
-fn flip(bucket: &Bucket, name: &str, position: usize) -> Bytes {
-    let intact = bucket.get(name);
-    let mut damaged = intact.to_vec();
-    damaged[position] ^= 1;
-    bucket.put(name, damaged);
-    intact
-}
+use crate::tiered::fixture::{KEEP_LOCAL, Tiered, run};
+use crate::tiered::partition::{FIRST_UNCOPIED, LOCAL_START, Partition};
 
 /// [`Tiered::create_evicted`], after which the broker is stopped.
 async fn create_and_stop(tiered: &mut Tiered) -> Partition {
@@ -95,7 +86,7 @@ fn bucket_that_was_emptied_gets_a_backup_again() {
 fn manifests_removed() {
     run(1, &[], async |tiered| {
         let partition = create_and_stop(tiered).await;
-        let name = tiered.manifests().remove(0);
+        let name = tiered.manifests().pop().unwrap();
         let manifest = tiered.bucket.get(&name);
         for object in tiered.bucket.list(name.rsplit_once('/').unwrap().0) {
             tiered.bucket.delete(&object);
@@ -118,7 +109,7 @@ fn long_manifest_needs_its_base_until_the_pieces_there_are_deleted() {
         tiered.cluster.stop(1);
         let name = tiered.piece(202, ".base");
         let base = tiered.bucket.get(&name);
-        assert!(tiered.bucket.get(&tiered.manifests()[0]).len() < base.len() / 10);
+        assert!(tiered.bucket.get(&tiered.manifests().pop().unwrap()).len() < base.len() / 10);
 
         tiered.bucket.delete(&name);
         tiered.cluster.restart(1).await;
@@ -134,25 +125,18 @@ fn long_manifest_needs_its_base_until_the_pieces_there_are_deleted() {
 fn damaged_manifest_stops_tiering_until_the_copied_records_are_given_up() {
     run(1, &[], async |tiered| {
         let partition = create_and_stop(tiered).await;
-        flip(&tiered.bucket, &tiered.manifests()[0], 40);
+        tiered.flip(&tiered.manifests().pop().unwrap(), 40);
         assert_tiering_stops(tiered, &partition, "is damaged").await;
         tiered.has_only(&[0, 2, 4]).unwrap();
         assert_trim_repairs(tiered, &partition).await;
     });
 }
 
-/// Deletes all objects of the partition, and returns them.
-pub fn remove_folder(tiered: &Tiered) -> Vec<(Bytes, String)> {
-    let objects: Vec<_> = tiered.objects().into_iter().map(|name| (tiered.bucket.get(&name), name)).collect();
-    objects.iter().for_each(|(_, name)| tiered.bucket.delete(name));
-    objects
-}
-
 #[test]
 fn removed_folder_is_not_taken_for_an_empty_tier_and_can_be_put_back() {
     run(1, &[], async |tiered| {
         let partition = create_and_stop(tiered).await;
-        let objects = remove_folder(tiered);
+        let objects = tiered.remove_folder();
         assert_tiering_stops(tiered, &partition, "is missing").await;
         objects.into_iter().for_each(|(content, name)| tiered.bucket.put(&name, content));
         assert_tiering_continues(tiered, &partition).await;
@@ -163,7 +147,7 @@ fn removed_folder_is_not_taken_for_an_empty_tier_and_can_be_put_back() {
 fn records_of_a_removed_folder_can_be_given_up() {
     run(1, &[], async |tiered| {
         let partition = create_and_stop(tiered).await;
-        remove_folder(tiered);
+        tiered.remove_folder();
         tiered.cluster.restart(1).await;
         partition.write(7..11).await;
         partition.until_unreadable(0).await;
@@ -175,7 +159,7 @@ fn records_of_a_removed_folder_can_be_given_up() {
 fn outdated_copy_of_a_folder_is_left_alone_until_the_rest_comes_back() {
     run(1, &[], async |tiered| {
         let partition = create_and_stop(tiered).await;
-        let outdated = remove_folder(tiered);
+        let outdated = tiered.remove_folder();
         let put_back = |tiered: &Tiered, objects: &[(Bytes, String)]| {
             objects.iter().for_each(|(content, name)| tiered.bucket.put(name, content.clone()));
         };
@@ -185,7 +169,7 @@ fn outdated_copy_of_a_folder_is_left_alone_until_the_rest_comes_back() {
         partition.until_local_start(10).await;
         tiered.until_only(&[0, 2, 4, 6, 8]);
         tiered.cluster.stop(1);
-        let current = remove_folder(tiered);
+        let current = tiered.remove_folder();
         put_back(tiered, &outdated);
         tiered.cluster.restart(1).await;
         assert!(tiered.until_problem("remote_storage_failing").contains("before offset 10 are missing"));
@@ -224,7 +208,7 @@ fn flipped_bit_in_piece() {
         // A value, the base offset that a batch's checksum does not cover, and the index.
         for (suffix, position) in [(".log", 200), (".log", 7), (".meta", 20)] {
             let name = tiered.piece(2, suffix);
-            let intact = flip(&tiered.bucket, &name, position);
+            let intact = tiered.flip(&name, position);
             tiered.restart(1).await;
             partition.assert_reads(0..2).await;
             partition.until_unreadable(2).await;
@@ -235,20 +219,5 @@ fn flipped_bit_in_piece() {
         }
         tiered.until_healthy();
         partition.assert_has(0..7).await;
-    });
-}
-
-#[test]
-fn lost_piece_fails_only_its_offsets_and_health_has_the_command_that_skips_it() {
-    run(1, &[], async |tiered| {
-        let partition = tiered.create_evicted(&[1]).await;
-        tiered.bucket.delete(&tiered.piece(2, ".log"));
-        partition.until_unreadable(2).await;
-        partition.assert_reads(0..2).await;
-        let text = tiered.until_problem("remote_records_unreadable");
-        tiered.command(&format!("{} --yes", text.rsplit_once("ketcd ").unwrap().1)).ok();
-        tiered.until_healthy();
-        partition.assert_has(4..7).await;
-        tiered.until_only(&[4]);
     });
 }

@@ -1,0 +1,98 @@
+//! The leaders' backups of the partitions of `remote.storage.backup.topics`.
+
+use std::sync::Arc;
+
+use ketcd_base::debug;
+
+use super::Writer;
+use crate::client::reports::WarningKind;
+use crate::metadata::image::{ClusterImage, ConfigEntity};
+use crate::metadata::tiers::restored_log_entry;
+use crate::replication::Partition;
+use crate::tier::log_backup::LogBackup;
+use crate::tier::{TierResult, backup};
+use crate::types::Offset;
+
+impl Writer {
+    /// Returns how many bytes it has written.
+    pub(super) async fn back_up_logs(&mut self, image: &ClusterImage) -> TierResult<usize> {
+        self.end_restores_of_logs(image).await;
+
+        let max_bytes = self.cx.broker_config().store.backup_max_bytes;
+        let mut partitions = self.led_partitions();
+        let large: Vec<_> =
+            partitions.extract_if(.., |partition| partition.log().size_bytes() > max_bytes).collect();
+        self.cx.health.set_warning(WarningKind::RemoteBackupIncomplete, too_large(&large, max_bytes));
+
+        let mut written_bytes = 0;
+        for partition in partitions {
+            written_bytes += self.write_log(image, &partition).await?;
+        }
+        Ok(written_bytes)
+    }
+
+    fn led_partitions(&self) -> Vec<Arc<Partition>> {
+        let mut led = Vec::new();
+        for topic in self
+            .cx
+            .broker_config()
+            .store
+            .backup_topics
+            .iter()
+            .filter_map(|name| self.cx.partitions.topic(name))
+        {
+            let needs_backup =
+                |partition: &&Arc<Partition>| partition.tier().is_none() && partition.stable_end().is_some();
+            led.extend(topic.partitions().filter(needs_backup).cloned());
+        }
+        led
+    }
+
+    async fn write_log(&mut self, image: &ClusterImage, partition: &Partition) -> TierResult<usize> {
+        // A log without records may have been lost: it does not prove that records were deleted.
+        let Some((epoch, end)) = partition.stable_end().filter(|(_, end)| *end > Offset::ZERO) else {
+            return Ok(0);
+        };
+        let folder = backup::log_folder(&image.cluster_id, partition.topic_id(), partition.name().partition);
+        // Both offsets only grow within an epoch.
+        let offsets = end.get().unsigned_abs() + partition.log().log_start_offset().get().unsigned_abs();
+        let Some(state) = self.changed_state(image, &folder, epoch, offsets) else { return Ok(0) };
+
+        let file = LogBackup::of_log(partition.log(), end).await?.encode();
+        let size_bytes = file.len();
+        self.write_partition(folder, state, file).await?;
+        Ok(size_bytes)
+    }
+
+    /// Removes the entries of the restored logs whose records are committed.
+    async fn end_restores_of_logs(&self, image: &ClusterImage) {
+        let mut ended = Vec::new();
+        for (topic, index, end) in image.restored_logs() {
+            let stable =
+                self.cx.partitions.topic_by_id(topic).and_then(|held| held.partition(index)?.stable_end());
+            if stable.is_some_and(|(_, stable_end)| stable_end >= end) || image.is_gone(topic) {
+                ended.push(restored_log_entry(topic, index));
+            }
+        }
+        if ended.is_empty() {
+            return;
+        }
+
+        let removed = self.cx.edit_config(ConfigEntity::RemoteStore, move |entries| {
+            entries.retain(|name, _| !ended.contains(name))
+        });
+        if let Err(error) = removed.await {
+            debug!(%error, "the end of the restore of logs is not stored yet");
+        }
+    }
+}
+
+fn too_large(partitions: &[Arc<Partition>], max_bytes: u64) -> Option<(usize, String)> {
+    let text = format!(
+        "{} partitions of remote.storage.backup.topics have more than {max_bytes} bytes, the first is {}, so a restore would lack their \
+         later records: raise remote.storage.backup.max.bytes, or lower the topic's segment.bytes so that it is compacted sooner",
+        partitions.len(),
+        partitions.first()?.name()
+    );
+    Some((partitions.len(), text))
+}

@@ -1,0 +1,38 @@
+//! Keeps a broker from creating a new cluster beside the bucket of a lost one.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ketcd_base::warn;
+use parking_lot::Mutex;
+
+use crate::config::StoreConfig;
+use crate::metadata::MetadataError;
+use crate::tier::Store;
+
+/// The first start of a cluster waits no longer for a call to its store.
+const TIMEOUT_MAX: Duration = Duration::from_secs(10);
+
+pub struct BucketCheck {
+    store: Store,
+    /// The id of the cluster that the store has last shown. A later failure does not end the wait for its restore.
+    found: Mutex<Option<String>>,
+}
+
+impl BucketCheck {
+    pub fn new(config: StoreConfig) -> Self {
+        let request_timeout = config.request_timeout.min(TIMEOUT_MAX);
+        Self { store: Store::new(StoreConfig { request_timeout, ..config }), found: Mutex::default() }
+    }
+
+    pub async fn allows_new_cluster(self: Arc<Self>) -> Result<(), MetadataError> {
+        match self.store.find_cluster().await {
+            Ok(found) => *self.found.lock() = found,
+            Err(error) => warn!(%error, "the store does not tell whether it has a cluster to restore"),
+        }
+
+        let Some(cluster_id) = self.found.lock().clone() else { return Ok(()) };
+        let url = self.store.config().url.clone().unwrap_or_default();
+        Err(MetadataError::ClusterInBucket { url, cluster_id })
+    }
+}

@@ -1,0 +1,80 @@
+//! A partition whose log is part of the backup in the bucket ([`crate::tier::log_backup`]).
+
+use std::io;
+use std::sync::{Arc, Weak};
+
+use ketcd_base::info;
+
+use super::transition::RoleTransition;
+use super::{Partition, Role};
+use crate::log::{AppendError, Unusable};
+use crate::metadata::image::ClusterImage;
+use crate::tier::log_backup::{LogBackup, LogRestore};
+use crate::types::{LeaderEpoch, MaybeFuture, Offset};
+
+impl Partition {
+    /// The epoch and the last stable offset of a leader that knows all committed records.
+    pub fn stable_end(&self) -> Option<(LeaderEpoch, Offset)> {
+        let assigned = self.assigned.read();
+        let Role::Leader { epoch } = assigned.role else { return None };
+        let is_current = self.starting().is_none() && self.latest().is_some();
+        is_current.then(|| (epoch, self.log.last_stable_offset()))
+    }
+
+    pub fn log_restore(&self) -> Option<Arc<LogRestore>> {
+        self.log_restore.load_full()
+    }
+
+    /// To be called before [`Partition::apply`].
+    pub fn set_log_restore(&self, restore: Arc<LogRestore>) {
+        self.log_restore.store(Some(restore));
+    }
+
+    /// The backup that a leader in `image` may still lack.
+    pub(super) fn due_restore(&self, image: &ClusterImage) -> Option<Arc<LogRestore>> {
+        let restore = self.log_restore()?;
+        let mut waiting = image.restored_logs();
+        waiting
+            .any(|(topic, index, _)| topic == self.topic_id && index == self.name.partition)
+            .then_some(restore)
+    }
+
+    /// Appends what the log lacks of the backup. No client has appended since the restore, so a new leader continues where the last one
+    /// has stopped.
+    pub(super) async fn append_backup(
+        self: Arc<Self>,
+        restore: Arc<LogRestore>,
+        start: Weak<RoleTransition>,
+    ) -> Result<(), Unusable> {
+        self.log.settled().await?;
+        while self.log.log_end_offset() < restore.end && self.is_starting(&start) {
+            let Some(backup) = restore.download().await else { continue };
+            self.append_before_role(&backup, &start).await.map_err(|error| match error {
+                AppendError::Unusable(unusable) => unusable,
+                other => Unusable::Io(Arc::new(io::Error::other(other.to_string()))),
+            })?;
+        }
+        Ok(())
+    }
+
+    fn is_starting(&self, start: &Weak<RoleTransition>) -> bool {
+        self.starting().is_some_and(|present| Arc::as_ptr(&present) == start.as_ptr())
+    }
+
+    /// The log queues the batches under the lock of the role (rule L11).
+    fn append_before_role(
+        &self,
+        backup: &LogBackup,
+        start: &Weak<RoleTransition>,
+    ) -> MaybeFuture<Result<(), AppendError>> {
+        let assigned = self.assigned.read();
+        if !self.is_starting(start) {
+            return MaybeFuture::Ready(Ok(()));
+        }
+
+        let epoch = assigned.role.epoch();
+        let from = self.log.log_end_offset();
+        info!(partition = %self.name, %from, end = %backup.end(), "the log gets the records of its backup");
+        self.log.append_as_follower_and_unlock(backup.batches_from(from, epoch), epoch, assigned)
+    }
+}

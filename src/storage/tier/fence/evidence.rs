@@ -1,0 +1,194 @@
+//! Compares a leader's manifest with what the bucket has. Other programs and lifecycle rules delete objects too, so the manifest in memory
+//! proves nothing (rules R2, R7).
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::Fence;
+use super::read::{list_pieces, manifest_name};
+use crate::tier::error::{TierError, TierResult};
+use crate::tier::manifest::{Manifest, Piece, Version};
+use crate::tier::piece::PieceMeta;
+use crate::tier::plan::{self, Planner};
+use crate::tier::store::{Bucket, Sizes};
+use crate::types::Offset;
+use crate::types::mutation::{Mutation, mutated};
+
+/// The most pieces of one eviction, so that the evidence for the first one is still fresh.
+const VERIFIED_MAX: usize = 32;
+
+/// What the metadata tells a new leader about the manifest.
+#[derive(Debug, Clone, Copy)]
+pub struct Expected {
+    /// An earlier leader is known to have committed one.
+    pub had_manifest: bool,
+    /// An operator has just restored the cluster from this bucket, so its manifest is not outdated.
+    pub is_restored: bool,
+}
+
+impl Fence {
+    /// Fails if the manifest that [`Fence::claim`] has read lacks evicted records. Nothing may be committed then: the bucket may be an
+    /// unfinished copy, whose newer manifest would lose.
+    pub async fn check_claim(
+        &self,
+        bucket: &impl Bucket,
+        has_manifest: bool,
+        expected: Expected,
+        planner: Planner<'_>,
+    ) -> TierResult {
+        let local_start = planner.local.start;
+        if !has_manifest && expected.had_manifest && local_start > Offset::ZERO {
+            return Err(TierError::NoManifest(self.prefix.clone()));
+        }
+        if local_start <= self.wanted.end || expected.is_restored || mutated(Mutation::R7OutdatedManifest) {
+            return Ok(());
+        }
+
+        // Retention during an outage leaves a gap too, but only if all that was copied before the log has expired.
+        let mut copied = Manifest::clone(&self.wanted);
+        if let Some(unlisted) = self.last_unlisted(bucket, copied.end..local_start).await? {
+            copied.end = unlisted.end;
+            copied.pieces.push(unlisted);
+        }
+        let retained_from = Planner { manifest: &copied, ..planner }.retained_from();
+        if retained_from < copied.end { Err(TierError::Gap(local_start)) } else { Ok(()) }
+    }
+
+    /// Stands for the pieces in a `gap`, which a lost manifest may have listed, with the age of the last one.
+    async fn last_unlisted(&self, bucket: &impl Bucket, gap: Range<Offset>) -> TierResult<Option<Piece>> {
+        let name_at = |offset: Offset| format!("{}/pieces/{:020}", self.prefix, offset.get());
+        let is_own_index = |name: &&String| {
+            name.ends_with(".meta") && Version::of_piece(name).is_some_and(|version| self.may_delete(version))
+        };
+
+        let listed = list_pieces(bucket, &self.prefix).await?;
+        let last =
+            listed.range(name_at(gap.start)..name_at(gap.end)).map(|(name, _)| name).rfind(is_own_index);
+        let Some(name) = last else { return Ok(None) };
+
+        let meta = PieceMeta::download(bucket, name).await?;
+        let largest_timestamp = meta.blocks.iter().map(|block| block.largest_timestamp).max().unwrap_or(-1);
+        Ok(Some(Piece {
+            start: gap.start,
+            end: gap.end,
+            size_bytes: 1,
+            largest_timestamp,
+            ..Piece::default()
+        }))
+    }
+
+    /// Asks the store for the objects with these `offsets`, and returns the offset before which the log may evict them.
+    pub async fn verify(&mut self, bucket: &impl Bucket, offsets: Range<Offset>) -> TierResult<Offset> {
+        if mutated(Mutation::R2Unverified) {
+            return Ok(offsets.end);
+        }
+
+        let Some(manifest) = self.confirmed().cloned() else { return Ok(offsets.start) };
+        let is_due = |piece: &&Piece| piece.end <= offsets.end && !self.missing.contains_key(&piece.version);
+        let due: Vec<&Piece> =
+            manifest.pieces_from(offsets.start).iter().take_while(is_due).take(VERIFIED_MAX).collect();
+        if due.is_empty() {
+            return Ok(offsets.start);
+        }
+
+        bucket.check().await?;
+        self.verify_manifest(bucket, &manifest).await?;
+
+        let mut end = offsets.start;
+        for piece in due {
+            match self.verify_piece(bucket, piece).await {
+                Ok(()) => end = piece.end,
+                // A store that throttles would otherwise never free the disks.
+                Err(TierError::Store(_)) if end > offsets.start => break,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(end)
+    }
+
+    async fn verify_manifest(&mut self, bucket: &impl Bucket, manifest: &Manifest) -> TierResult {
+        let mut names = vec![manifest_name(&self.prefix, self.confirmed_version)];
+        names.extend(self.base_of(manifest));
+
+        for name in names {
+            if bucket.size_of(&name).await?.is_none_or(|size| size == 0) {
+                // The next commit writes both again.
+                self.wanted = Arc::new(Manifest::clone(&self.wanted));
+                self.retire_base();
+                self.request_listing();
+                return Err(TierError::Vanished(name));
+            }
+        }
+        Ok(())
+    }
+
+    async fn verify_piece(&mut self, bucket: &impl Bucket, piece: &Piece) -> TierResult {
+        for (name, size) in piece.objects(&self.prefix) {
+            if bucket.size_of(&name).await? != Some(size) {
+                self.request_listing();
+                return Err(TierError::Vanished(name));
+            }
+        }
+        Ok(())
+    }
+
+    fn base_of(&self, manifest: &Manifest) -> Option<String> {
+        manifest.base.as_ref().map(|(_, name)| format!("{}/{name}", self.prefix))
+    }
+
+    /// The pieces that the last listing has not shown whole, each with the object that it lacked.
+    pub fn missing(&self) -> impl Iterator<Item = (&Piece, &String)> {
+        let missing =
+            self.wanted.pieces.iter().filter_map(|piece| Some((piece, self.missing.get(&piece.version)?)));
+        missing.take(self.missing.len())
+    }
+
+    /// Updates [`Fence::missing`], and returns the listing.
+    pub async fn find_missing(&mut self, bucket: &impl Bucket) -> TierResult<Sizes> {
+        let listed = list_pieces(bucket, &self.prefix).await?;
+        // A wrong bucket would lack everything.
+        bucket.check().await?;
+
+        let missing = |piece: &Piece| Some((piece.version, piece.missing_object(&self.prefix, &listed)?));
+        self.missing = self.wanted.pieces.iter().filter_map(missing).collect();
+        Ok(listed)
+    }
+
+    /// Looks for missing objects and for orphans, if there is a reason to. Missing objects are one, because they may come back.
+    pub async fn compare_with_listing(&mut self, bucket: &impl Bucket, local_start: Offset) -> TierResult {
+        if !self.is_committed() || (!self.needs_listing && self.missing.is_empty()) {
+            return Ok(());
+        }
+
+        let listed = self.find_missing(bucket).await?;
+        self.needs_listing = false;
+        if self.base_of(&self.wanted).is_some_and(|base| !listed.contains_key(&base)) {
+            self.retire_base();
+        }
+
+        // Otherwise unlisted objects may have the missing records.
+        if self.missing.is_empty() && plan::first_gap(&self.wanted, local_start).is_none() {
+            self.discard_orphans(listed);
+        }
+        Ok(())
+    }
+
+    fn discard_orphans(&mut self, listed: Sizes) {
+        let bases = self.base_of(&self.wanted).into_iter().chain(self.earlier_base.clone());
+        let mut needed: BTreeSet<Version> = bases.filter_map(|name| Version::of_piece(&name)).collect();
+        needed.extend(self.wanted.pieces.iter().map(|piece| piece.version));
+        needed.extend(self.uploading);
+
+        for name in listed.into_keys() {
+            if let Some(version) = Version::of_piece(&name)
+                && !needed.contains(&version)
+                && (self.may_delete(version) || mutated(Mutation::R3LaterTerm))
+            {
+                self.garbage.push(name);
+            }
+        }
+        self.garbage.sort_unstable();
+        self.garbage.dedup();
+    }
+}

@@ -1,0 +1,59 @@
+//! Finds and reads the manifests of a partition.
+
+use std::collections::BTreeSet;
+
+use crate::tier::error::{TierError, TierResult};
+use crate::tier::manifest::{Manifest, Version};
+use crate::tier::store::{Bucket, Sizes};
+use crate::types::mutation::{Mutation, mutated};
+
+/// The number of a claim.
+pub(super) const CLAIM: u64 = 0;
+/// How often a manifest is looked for that a leader replaces meanwhile.
+const READ_ATTEMPTS: usize = 4;
+
+pub(super) fn manifest_name(prefix: &str, version: Version) -> String {
+    format!("{prefix}/manifests/{version}")
+}
+
+/// The manifests and claims of a partition.
+pub(super) async fn manifests(bucket: &impl Bucket, prefix: &str) -> TierResult<BTreeSet<Version>> {
+    let names = bucket.list(&format!("{prefix}/manifests")).await?;
+    Ok(names.keys().filter_map(|name| Version::of_manifest(name)).collect())
+}
+
+/// The objects of a partition's pieces, and its bases.
+pub async fn list_pieces(bucket: &impl Bucket, prefix: &str) -> TierResult<Sizes> {
+    bucket.list(&format!("{prefix}/pieces")).await
+}
+
+/// Reads the highest manifest of the partition at `prefix`; `None` if nothing was ever copied.
+pub async fn newest_manifest(bucket: &impl Bucket, prefix: &str) -> TierResult<Option<Manifest>> {
+    for _ in 1..READ_ATTEMPTS {
+        match read_newest(bucket, prefix).await {
+            Err(TierError::Missing(_) | TierError::NoManifest(_)) => {}
+            read => return read,
+        }
+    }
+    read_newest(bucket, prefix).await
+}
+
+async fn read_newest(bucket: &impl Bucket, prefix: &str) -> TierResult<Option<Manifest>> {
+    let newest = manifests(bucket, prefix).await?.into_iter().rfind(|version| version.number != CLAIM);
+    let Some(newest) = newest else {
+        // A leader commits before its first upload. Taken for an empty tier, these pieces would be deleted as orphans (rule R7).
+        let pieces = list_pieces(bucket, prefix).await?;
+        let is_new = pieces.is_empty() || mutated(Mutation::R7AbsentIsEmpty);
+        return if is_new { Ok(None) } else { Err(TierError::NoManifest(prefix.to_owned())) };
+    };
+    let mut manifest = read(bucket, manifest_name(prefix, newest)).await?;
+    if let Some((_, name)) = &manifest.base {
+        let base = read(bucket, format!("{prefix}/{name}")).await?;
+        manifest.pieces.splice(..0, base.pieces_from(manifest.start).iter().copied());
+    }
+    Ok(Some(manifest))
+}
+
+async fn read(bucket: &impl Bucket, name: String) -> TierResult<Manifest> {
+    Manifest::decode(&bucket.get(&name).await?).ok_or(TierError::Damaged(name))
+}

@@ -1,0 +1,113 @@
+//! Writes the two objects of a piece, block by block.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use crc_fast::{CrcAlgorithm, Digest};
+
+use super::error::TierResult;
+use super::manifest::{Piece, Version, fingerprint};
+use super::piece::{Block, PieceMeta};
+use super::store::{Bucket as _, Store};
+use super::upload::Upload;
+use crate::log::format::leader_epochs::Epochs;
+use crate::log::{AbortedTransaction, ReadError};
+use crate::protocol::records::batch;
+use crate::telemetry::events;
+use crate::types::Offset;
+
+pub(super) struct PieceWriter {
+    pub offsets: Range<Offset>,
+    /// As far as blocks were added.
+    pub piece: Piece,
+    pub epochs: Epochs,
+    /// The fingerprint of the last batch.
+    pub last_crc: Option<u32>,
+    /// The object with the batches.
+    pub upload: Upload,
+    meta: PieceMeta,
+    meta_name: String,
+}
+
+impl PieceWriter {
+    pub fn new(
+        prefix: &str,
+        offsets: Range<Offset>,
+        version: Version,
+        aborted: Vec<AbortedTransaction>,
+        snapshot: Option<Vec<u8>>,
+    ) -> Self {
+        let piece = Piece {
+            start: offsets.start,
+            end: offsets.start,
+            version,
+            largest_timestamp: -1,
+            ..Piece::default()
+        };
+        Self {
+            offsets,
+            piece,
+            epochs: Epochs::default(),
+            last_crc: None,
+            upload: Upload::new(piece.log_name(prefix)),
+            meta: PieceMeta::new(Vec::new(), aborted, snapshot),
+            meta_name: piece.meta_name(prefix),
+        }
+    }
+
+    pub fn add_block(&mut self, chunks: &[Bytes]) -> Result<(), ReadError> {
+        let block = self.check(chunks).map_err(|reason| ReadError::Damaged {
+            segment: self.piece.start,
+            position: u32::try_from(self.piece.size_bytes).unwrap_or(u32::MAX),
+            reason: reason.into(),
+        })?;
+
+        self.piece.end = block.end;
+        self.piece.size_bytes += block.size_bytes as u64;
+        self.piece.largest_timestamp = self.piece.largest_timestamp.max(block.largest_timestamp);
+        self.meta.blocks.push(block);
+        for chunk in chunks {
+            self.upload.push(chunk.clone());
+        }
+        Ok(())
+    }
+
+    /// Describes the next block. The log trusts batches that it has checked a short time ago, but these are about to become the only copy.
+    fn check(&mut self, chunks: &[Bytes]) -> Result<Block, String> {
+        let mut block = Block {
+            end: self.piece.end,
+            position: self.piece.size_bytes,
+            largest_timestamp: -1,
+            ..Block::default()
+        };
+        let mut checksum = Digest::new(CrcAlgorithm::Crc32Iscsi);
+
+        for batch in chunks.iter().flat_map(batch::split) {
+            let (header, bytes) = batch.map_err(|error| error.to_string())?;
+            header.verify_crc(&bytes).map_err(|error| error.to_string())?;
+            checksum.update(&bytes);
+
+            let next = Offset::new(header.next_offset())
+                .filter(|next| block.end < *next && *next <= self.offsets.end);
+            block.end = next.ok_or("its offsets are out of order")?;
+            block.size_bytes += bytes.len();
+            block.largest_timestamp = block.largest_timestamp.max(header.max_timestamp);
+            self.last_crc = fingerprint(&header);
+            self.epochs.assign(header.partition_leader_epoch, header.base_offset);
+        }
+
+        block.crc32c = u32::try_from(checksum.finalize()).unwrap_or_default();
+        if block.size_bytes > 0 { Ok(block) } else { Err("it has no batches".to_owned()) }
+    }
+
+    /// Completes both objects. The piece still lacks the time of its upload.
+    pub async fn finish(&mut self, store: &Store) -> TierResult<Piece> {
+        self.upload.finish(store).await?;
+
+        let meta = self.meta.encode();
+        self.piece.meta_bytes = meta.len();
+        store.put(&self.meta_name, meta.into()).await?;
+        events::REMOTE_COPIED_BYTES.add(self.piece.size_bytes as f64);
+        Ok(self.piece)
+    }
+}

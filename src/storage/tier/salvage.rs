@@ -1,0 +1,148 @@
+//! Gives up records that cannot be read, and no others. A new piece gets what is intact of the old one, and empty batches for the rest.
+//! Readers skip those, and the bucket's format needs no gaps.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use super::error::TierResult;
+use super::fence::Fence;
+use super::manifest::Piece;
+use super::piece::{BLOCK_BYTES, Block, PieceMeta};
+use super::piece_writer::PieceWriter;
+use super::store::Store;
+use crate::log::format::empty::empty_batches;
+use crate::log::{Permit, ReadError, RemovalReason};
+use crate::protocol::records::batch::{self, BatchHeader};
+use crate::types::Offset;
+
+/// Gives up what is missing of the partition at `prefix`, which has no leader, in the name of `who`. Without a manifest that is everything.
+pub async fn give_up_missing(store: &Store, prefix: &str, who: &str) -> TierResult {
+    let mut fence = Fence::after_last_leader(store, prefix).await?;
+    unless_lost(fence.claim(store).await)?;
+    fence.find_missing(store).await?;
+
+    let missing: Vec<Piece> = fence.missing().map(|(piece, _)| *piece).collect();
+    for piece in missing {
+        let reason = RemovalReason::DeleteRecords { who: who.to_owned() };
+        let permit =
+            Permit::new(&prefix, &reason, &(piece.start.get()..piece.end.get())).map_err(ReadError::from)?;
+        replace(store, &mut fence, &permit, piece).await?;
+    }
+    fence.commit(store).await
+}
+
+/// Replaces the `old` piece, or fills a gap with its offsets.
+pub(super) async fn replace(store: &Store, fence: &mut Fence, _: &Permit, old: Piece) -> TierResult {
+    let meta = unless_lost(PieceMeta::download(store, &old.meta_name(fence.prefix())).await)?;
+    let aborted = meta.as_ref().map(|meta| meta.aborted.clone()).unwrap_or_default();
+    let snapshot = meta.as_ref().and_then(PieceMeta::producer_snapshot);
+
+    let version = fence.next_version();
+    let mut salvage = Salvage {
+        store,
+        name: old.log_name(fence.prefix()),
+        epoch: fence.wanted().epochs.epoch_of(old.end.get() - 1).unwrap_or(-1),
+        writer: PieceWriter::new(fence.prefix(), old.start..old.end, version, aborted, snapshot),
+    };
+    // A failure leaves objects that no manifest lists.
+    fence.request_listing();
+    match meta {
+        Some(meta) => salvage.copy_blocks(&meta.blocks).await?,
+        None => salvage.copy_batches(old.size_bytes).await?,
+    }
+    salvage.skip_to(old.end)?;
+
+    let piece = salvage.writer.finish(store).await?;
+    fence.replace(Piece { uploaded_ms: old.ages_from(), ..piece });
+    Ok(())
+}
+
+/// `None` if the store works, but does not have it intact.
+pub(super) fn unless_lost<T>(read: TierResult<T>) -> TierResult<Option<T>> {
+    match read {
+        Err(error) if error.is_loss() => Ok(None),
+        read => read.map(Some),
+    }
+}
+
+struct Salvage<'a> {
+    store: &'a Store,
+    /// The object with the batches of the old piece.
+    name: String,
+    /// The leader epoch of empty batches.
+    epoch: i32,
+    writer: PieceWriter,
+}
+
+impl Salvage<'_> {
+    /// The offsets that the new piece still lacks.
+    const fn rest(&self) -> Range<i64> {
+        self.writer.piece.end.get()..self.writer.offsets.end.get()
+    }
+
+    fn skip_to(&mut self, end: Offset) -> Result<(), ReadError> {
+        let empty = empty_batches(self.rest().start..end.get(), self.epoch);
+        if empty.is_empty() { Ok(()) } else { self.writer.add_block(&empty) }
+    }
+
+    async fn copy_blocks(&mut self, blocks: &[Block]) -> TierResult {
+        for block in blocks {
+            if block.end > self.writer.offsets.end {
+                break;
+            }
+            match unless_lost(block.download(self.store, &self.name).await)? {
+                Some(batches) => self.writer.add_block(&[batches])?,
+                None => self.skip_to(block.end)?,
+            }
+            self.writer.upload.flush(self.store).await?;
+        }
+        Ok(())
+    }
+
+    /// Copies the batches of a piece without an index, up to the first damaged one.
+    async fn copy_batches(&mut self, size_bytes: u64) -> TierResult {
+        let mut position = 0;
+        while position < size_bytes {
+            let Some(bytes) = unless_lost(read_batches(self.store, &self.name, position).await)? else {
+                break;
+            };
+
+            let mut block = Vec::new();
+            let mut rest = self.rest();
+            for (header, batch) in batch::split(&bytes).map_while(Result::ok) {
+                if header.verify_crc(&batch).is_err() || !rest.contains(&header.last_offset()) {
+                    break;
+                }
+                position += batch.len() as u64;
+                rest.start = header.next_offset();
+
+                if header.is_transactional() {
+                    // Only the index knew whether its transaction was aborted.
+                    block
+                        .extend(empty_batches(header.base_offset..rest.start, header.partition_leader_epoch));
+                } else {
+                    block.push(batch);
+                }
+            }
+            if block.is_empty() {
+                break;
+            }
+
+            self.writer.add_block(&block)?;
+            self.writer.upload.flush(self.store).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Reads the size of a block at `position`, or the whole batch there if that is larger.
+async fn read_batches(store: &Store, name: &str, position: u64) -> TierResult<Bytes> {
+    let bytes = store.get_range(name, position..position + BLOCK_BYTES as u64).await?;
+    match BatchHeader::parse(&bytes) {
+        Ok(first) if first.size_bytes() > BLOCK_BYTES => {
+            store.get_range(name, position..position + first.size_bytes() as u64).await
+        }
+        _ => Ok(bytes),
+    }
+}

@@ -1,0 +1,147 @@
+//! What applications need beside their tiered topics: schemas, and the progress of share groups.
+
+use harness::bucket::{Action, Kind};
+use harness::client::share_member::{ShareMember, lags};
+use harness::client::{begin_transaction, now_ms};
+use harness::eventually;
+use ketcd::protocol::records::{BatchBuilder, NewRecord};
+
+use super::{
+    OFTEN, TAKE_OVER, commit, committed, lose_and_restore, lose_everything, other_broker, restore,
+    until_announced,
+};
+use crate::tiered::fixture::{Tiered, run};
+use crate::tiered::partition::{END, Partition, value};
+use crate::tiered::reading::accept;
+
+const SCHEMAS: &str = "_schemas";
+
+async fn create_schemas(tiered: &Tiered) -> Partition {
+    let compacted = [
+        ("remote.storage.enable", "false"),
+        ("cleanup.policy", "compact"),
+        ("min.cleanable.dirty.ratio", "0"),
+    ];
+    tiered.create_named(SCHEMAS, &tiered.cluster.ids(), &compacted).await
+}
+
+async fn write_keyed(partition: &Partition, key: u8, offset: i64) {
+    let mut batch = BatchBuilder::new();
+    batch
+        .push(NewRecord {
+            timestamp: now_ms(),
+            key: Some(&[key]),
+            value: Some(value(offset).as_bytes()),
+            headers: &[],
+        })
+        .unwrap();
+    assert_eq!(partition.append(&batch.build()).await, offset);
+}
+
+#[test]
+fn compacted_topic_comes_back_at_its_offsets_on_all_replicas_twice() {
+    run(3, &[OFTEN, "min.insync.replicas=2", "log.cleaner.backoff.ms=100"], async |tiered| {
+        let schemas = create_schemas(tiered).await;
+        for (offset, key) in (0..).zip([0, 1, 0, 0, 0, 2, 3]) {
+            write_keyed(&schemas, key, offset).await;
+        }
+        eventually("the topic is compacted", async || tiered.consume(SCHEMAS) == [1, 4, 5, 6]).await;
+        commit(tiered, "readers", SCHEMAS, 5).await;
+
+        for next in [7, 8] {
+            write_keyed(&schemas, next, next.into()).await;
+            let before = schemas.read(0..i64::from(next) + 1).await;
+            until_announced(
+                tiered,
+                &[&format!("_schemas-0: its backup, up to offset {next}"), "group readers"],
+            );
+
+            lose_and_restore(tiered).await;
+            tiered.cluster.until_in_sync(SCHEMAS).await;
+            tiered.restart(tiered.cluster.view(SCHEMAS).await.partitions[&0].leader).await;
+            assert_eq!(schemas.read(0..i64::from(next) + 1).await, before);
+            assert_eq!(committed(&schemas.brokers, "readers").await, Some((5, -1)));
+        }
+    });
+}
+
+#[test]
+fn named_topic_comes_back_without_its_aborted_and_open_transactions() {
+    run(1, &["remote.storage.backup.topics=other,t"], async |tiered| {
+        let partition = tiered.create(&[1], &[("remote.storage.enable", "false")]).await;
+        begin_transaction(&mut partition.leader().await, "t", "writer", 600_000).await;
+        partition.write(1..3).await;
+        // The producer's next epoch aborts the transaction.
+        begin_transaction(&mut partition.leader().await, "t", "writer", 600_000).await;
+        until_announced(tiered, &["t-0: its backup, up to offset 3"]);
+
+        lose_and_restore(tiered).await;
+        partition.write(4..5).await;
+        assert_eq!(tiered.consume("t"), [1, 2, 4]);
+    });
+}
+
+#[test]
+fn restored_topic_is_not_served_until_it_has_its_backup() {
+    run(1, &[], async |tiered| {
+        let schemas = create_schemas(tiered).await;
+        write_keyed(&schemas, 0, 0).await;
+        until_announced(tiered, &["_schemas-0: its backup"]);
+        lose_everything(tiered).await;
+        restore(tiered, TAKE_OVER).ok();
+
+        tiered.bucket.treat(Action::Refuse, |call| call.kind == Kind::Get && call.name.contains("/logs/"));
+        tiered.cluster.restart(1).await;
+        assert!(tiered.until_problem("remote_storage_failing").contains("_schemas-0"));
+        tiered.restart(1).await;
+        assert!(schemas.list(END, 100).await.error.retriable());
+
+        tiered.bucket.heal();
+        write_keyed(&schemas, 1, 1).await;
+        schemas.assert_has(0..2).await;
+    });
+}
+
+#[test]
+fn topic_that_has_grown_too_large_is_a_warning_and_a_rehearsal_gets_its_last_backup() {
+    run(1, &["remote.storage.backup.max.bytes=600"], async |tiered| {
+        let schemas = create_schemas(tiered).await;
+        write_keyed(&schemas, 0, 0).await;
+        until_announced(tiered, &["_schemas-0: its backup"]);
+        write_keyed(&schemas, 1, 1).await;
+        tiered.until_warning("remote_backup_incomplete");
+
+        restore(tiered, "--cluster other --rehearse --yes").ok();
+        let broker = other_broker(tiered, 1);
+        Partition { brokers: vec![broker.bootstrap()], ..schemas }.assert_has(0..1).await;
+    });
+}
+
+#[test]
+fn share_group_goes_on_at_its_start_offset() {
+    run(1, &[OFTEN], async |tiered| {
+        let partition = tiered.create(&[1], &[]).await;
+        let address = &partition.brokers[0];
+        let mut member = ShareMember::join(address, "g", "before", "t").await;
+        // By default, a group begins at the end.
+        member.fetch_loaded(|request| request.max_wait_ms = 100).await;
+        partition.write(0..7).await;
+        accept(&mut member, 0..2).await;
+
+        eventually("the backup has the start offset", async || {
+            let has_it =
+                |name: &String| String::from_utf8_lossy(&tiered.bucket.get(name)).contains(r#""offset":2"#);
+            super::backups(tiered, "/offsets/").iter().any(has_it)
+        })
+        .await;
+        until_announced(tiered, &["t-0: offsets 0 to 5", "group g: 1 offset"]);
+        lose_and_restore(tiered).await;
+
+        let mut member = ShareMember::join(address, "g", "after", "t").await;
+        eventually("the group has its backlog", async || {
+            lags(&mut member.coordinator, "g").await == [(2, 4)]
+        })
+        .await;
+        accept(&mut member, 2..6).await;
+    });
+}

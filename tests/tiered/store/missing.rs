@@ -1,0 +1,143 @@
+//! Objects that vanish. The local copy stays until the bucket has it again (rule R2), and an operator gives up only what is lost.
+
+use harness::client::begin_transaction;
+use harness::eventually_blocking;
+
+use crate::tiered::fixture::{KEEP_LOCAL, Tiered, run};
+use crate::tiered::partition::{LAST_COPIED, LOCAL_START, Partition};
+
+const EVICT: (&str, &str) = ("local.retention.bytes", "1");
+
+/// Seven records, of which six are in both tiers.
+async fn create_copied(tiered: &Tiered) -> Partition {
+    let partition = tiered.create(&[1], &[KEEP_LOCAL]).await;
+    partition.write(0..7).await;
+    partition.until_offset(LAST_COPIED, 5).await;
+    partition
+}
+
+async fn assert_evicted_and_whole(tiered: &mut Tiered, partition: &Partition) {
+    partition.until_local_start(6).await;
+    tiered.until_only(&[0, 2, 4]);
+    tiered.restart(1).await;
+    partition.assert_has(0..7).await;
+}
+
+#[test]
+fn nothing_is_evicted_after_the_bucket_was_lost_and_a_new_one_gets_the_local_records() {
+    run(1, &[], async |tiered| {
+        let partition = create_copied(tiered).await;
+        let marker = tiered.bucket.list("store").remove(0);
+        tiered.bucket.list("").iter().for_each(|name| tiered.bucket.delete(name));
+
+        partition.configure(&[EVICT]).await;
+        tiered.until_problem("remote_storage_failing");
+        assert_eq!(partition.offset(LOCAL_START).await, 0);
+        assert_eq!(tiered.bucket.list("store"), [""; 0]);
+
+        tiered.bucket.put(&marker, "");
+        assert_evicted_and_whole(tiered, &partition).await;
+    });
+}
+
+#[test]
+fn object_that_is_missing_or_cut_is_written_again_before_the_eviction() {
+    let accidents: [fn(&Tiered); 4] = [
+        |tiered| tiered.bucket.delete(&tiered.piece(2, ".log")),
+        |tiered| tiered.bucket.delete(&tiered.piece(4, ".meta")),
+        |tiered| tiered.bucket.put(&tiered.piece(0, ".log"), "short"),
+        |tiered| tiered.manifests().iter().for_each(|name| tiered.bucket.delete(name)),
+    ];
+    for accident in accidents {
+        run(1, &[], async |tiered| {
+            let partition = create_copied(tiered).await;
+            accident(tiered);
+            partition.configure(&[EVICT]).await;
+            assert_evicted_and_whole(tiered, &partition).await;
+        });
+    }
+}
+
+#[test]
+fn new_leader_uploads_a_missing_piece_again_although_no_eviction_is_due() {
+    run(1, &[], async |tiered| {
+        create_copied(tiered).await;
+        tiered.bucket.delete(&tiered.piece(2, ".log"));
+        tiered.restart(1).await;
+        tiered.until_only(&[0, 2, 4]);
+    });
+}
+
+#[test]
+fn advice_for_a_lost_piece_gives_up_only_its_offsets() {
+    run(1, &[], async |tiered| {
+        let partition = tiered.create_evicted(&[1]).await;
+        tiered.bucket.delete(&tiered.piece(2, ".log"));
+        partition.until_unreadable(2).await;
+        partition.assert_reads(0..2).await;
+        assert_eq!(tiered.command("topic trim t --partition 0 --unreadable 0-2 --yes").code, 1);
+
+        tiered.follow_advice("remote_records_unreadable");
+        tiered.until_only(&[0, 2, 4]);
+        tiered.restart(1).await;
+        tiered.until_healthy();
+        partition.assert_reads(0..2).await;
+        assert_eq!(tiered.consume("t"), [0, 1, 4, 5, 6]);
+    });
+}
+
+#[test]
+fn advice_for_a_damaged_piece_keeps_its_other_blocks() {
+    run(1, &[], async |tiered| {
+        let partition = tiered.create_large(10).await;
+        partition.until_local_start(10).await;
+        tiered.flip(&tiered.piece(0, ".log"), 5_500_000);
+        partition.until_unreadable(5).await;
+
+        tiered.follow_advice("remote_records_unreadable");
+        assert_eq!(tiered.consume("t"), [0, 1, 2, 3, 8, 9, 10]);
+    });
+}
+
+#[test]
+fn advice_for_a_lost_index_keeps_the_records_outside_of_transactions() {
+    run(1, &[], async |tiered| {
+        let partition = tiered.create(&[1], &[]).await;
+        begin_transaction(&mut partition.leader().await, "t", "aborted", 600_000).await;
+        partition.write(1..5).await;
+        // The producer's next epoch aborts the transaction.
+        begin_transaction(&mut partition.leader().await, "t", "aborted", 600_000).await;
+        eventually_blocking("the first segment is evicted", || tiered.segments(1)[0] > 0);
+
+        tiered.bucket.delete(&tiered.piece(0, ".meta"));
+        partition.until_unreadable(0).await;
+        tiered.follow_advice("remote_records_unreadable");
+        assert_eq!(tiered.consume("t"), [1, 2, 3, 4]);
+    });
+}
+
+#[test]
+fn earlier_manifest_applies_only_when_the_records_that_it_lacks_are_given_up() {
+    for (listed, left) in [(0, &[10][..]), (6, &[0, 1, 2, 3, 4, 5, 10])] {
+        run(1, &[], async |tiered| {
+            let partition = tiered.create(&[1], &[]).await;
+            partition.write(0..listed + 1).await;
+            partition.until_local_start(listed).await;
+            let earlier = eventually_blocking("a manifest", || {
+                Some(tiered.manifests()).filter(|names| !names.is_empty())
+            });
+            partition.write(listed + 1..11).await;
+            partition.until_local_start(10).await;
+
+            tiered.cluster.stop(1);
+            tiered.manifests().iter().skip(earlier.len()).for_each(|name| tiered.bucket.delete(name));
+            tiered.cluster.restart(1).await;
+            tiered.until_problem("remote_storage_failing");
+            tiered.has_only(&[0, 2, 4, 6, 8]).unwrap();
+
+            tiered.follow_advice("remote_storage_failing");
+            tiered.until_healthy();
+            assert_eq!(tiered.consume("t"), left);
+        });
+    }
+}

@@ -1,0 +1,8 @@
+//! A store that is misconfigured, slow or away, or that damages and loses objects.
+
+mod connecting;
+mod damage;
+mod missing;
+mod outages;
+mod proxy;
+mod uploads;
