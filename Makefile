@@ -183,7 +183,7 @@ sim-bugs: build-needs ## Measure how soon the simulation detects each seeded bug
 ## Other platforms and versions
 
 kubernetes: build etcd ## Test the manifests on a Kubernetes with three nodes on this machine: pods and nodes fail under load (needs root)
-	@for peer in python java go kafka kcat deploy kubernetes; do $(SETUP)/$$peer.sh || exit 1; done
+	@for peer in python java go kafka kcat s3 deploy kubernetes; do $(SETUP)/$$peer.sh || exit 1; done
 	$(CARGO) test --locked --no-run --test manual
 	@tests/kubernetes/run.sh
 

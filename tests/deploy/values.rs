@@ -253,3 +253,15 @@ fn restore_job_takes_the_bucket_over() {
     let pod = &named(&objects, "CronJob", "ketcd-restore")["spec"]["jobTemplate"]["spec"]["template"]["spec"];
     assert_eq!(pod["containers"][0]["args"], json!(["meta", "restore", "/backups", "--yes", "--take-over"]));
 }
+
+#[test]
+fn job_restores_an_embedded_store_from_the_bucket_while_no_broker_runs() {
+    let values = "{replicas: 0, etcd: {type: embedded}, tiered: {url: 's3://b'}}";
+    let Some(objects) = with_values(values).map(Result::unwrap) else { return };
+    assert_eq!(named(&objects, "StatefulSet", "ketcd")["spec"]["replicas"], 0);
+
+    let pod = &named(&objects, "CronJob", "ketcd-restore-bucket")["spec"]["jobTemplate"]["spec"]["template"]
+        ["spec"];
+    assert_eq!(pod["volumes"][0]["persistentVolumeClaim"]["claimName"], "data-ketcd-0");
+    assert!(pod["containers"][0]["args"].to_string().contains(r#""--data","/data/log""#));
+}

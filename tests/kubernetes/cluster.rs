@@ -83,7 +83,7 @@ impl Cluster {
         }
     }
 
-    /// Runs a job of the CronJob `ketcd-backup` or `ketcd-restore`, and returns its output.
+    /// Runs a job of the CronJob `ketcd-NAME`, and returns its output.
     pub fn run_job(&self, name: &str) -> String {
         self.kubectl(&format!("create job {name} --from=cronjob/ketcd-{name}"));
         self.kubectl(&format!("wait --for=condition=Complete job/{name} {LIMIT}"));

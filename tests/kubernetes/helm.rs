@@ -9,9 +9,9 @@ use harness::{client, directory};
 use crate::kubernetes::cluster::{Cluster, create_login};
 use crate::kubernetes::commands::{LIMIT, print_time, run};
 
-const UPGRADE: &str = "upgrade ketcd deploy/helm/ketcd --reuse-values";
+pub const UPGRADE: &str = "upgrade ketcd deploy/helm/ketcd --reuse-values";
 
-fn helm(cluster: &Cluster, command: &str) {
+pub fn helm(cluster: &Cluster, command: &str) {
     let begun = Instant::now();
     run("helm", &command.split(' ').chain(["--namespace", &cluster.namespace, LIMIT]).collect::<Vec<_>>());
     print_time(&format!("helm {command}"), begun);

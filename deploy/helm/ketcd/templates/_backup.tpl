@@ -1,5 +1,6 @@
-{{- /* The template of a pod that has the backups. It takes the root and the arguments for ketcd. */ -}}
+{{- /* The template of a job's pod. It takes the root, the claims to mount by the names of their folders, and the arguments for ketcd. */ -}}
 {{- define "ketcd.backupPod" -}}
+{{- $claims := index . 1 }}
 {{- $arguments := last . }}
 {{- with first . -}}
 metadata:
@@ -40,8 +41,10 @@ spec:
         capabilities:
           drop: [ALL]
       volumeMounts:
-        - name: backups
-          mountPath: /backups
+        {{- range $folder, $_ := $claims }}
+        - name: {{ $folder }}
+          mountPath: /{{ $folder }}
+        {{- end }}
         - name: etcd-tls
           mountPath: /etc/ketcd/etcd
           readOnly: true
@@ -59,9 +62,11 @@ spec:
         {{- end }}
         {{- end }}
   volumes:
-    - name: backups
+    {{- range $folder, $claim := $claims }}
+    - name: {{ $folder }}
       persistentVolumeClaim:
-        claimName: {{ .Release.Name }}-backups
+        claimName: {{ $claim }}
+    {{- end }}
     - name: etcd-tls
       secret:
         secretName: {{ .Values.etcd.tlsSecret | default (printf "%s-etcd-tls" .Release.Name) }}

@@ -1,5 +1,6 @@
 {{- include "ketcd.defaults" . -}}
 {{- if .Values.backup.enabled }}
+{{- $claims := dict "backups" (print .Release.Name "-backups") }}
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
@@ -44,12 +45,12 @@ spec:
         {{- $arguments := eq $job "backup" | ternary (list "meta" "backup" "/backups" "--keep" (int $.Values.backup.keep | toString)) (list "meta" "restore" "/backups" "--yes") }}
         {{- /* Versions without tiered storage do not know the flag. */}}
         {{- if and (eq $job "restore") ($.Values.tiered).url }}{{ $arguments = append $arguments "--take-over" }}{{ end }}
-        {{- include "ketcd.backupPod" (list $ $arguments) | nindent 8 }}
+        {{- include "ketcd.backupPod" (list $ $claims $arguments) | nindent 8 }}
 {{- end }}
 ---
 {{- /* Storage may bind a claim only for its first pod, and `helm --wait` would wait for the first backup. This job writes none: beside earlier
 backups, that of a new and empty cluster would be the one to restore. The template of a job cannot change, so its name does. */}}
-{{- $pod := include "ketcd.backupPod" (list $ (list "--version")) }}
+{{- $pod := include "ketcd.backupPod" (list $ $claims (list "--version")) }}
 apiVersion: batch/v1
 kind: Job
 metadata:

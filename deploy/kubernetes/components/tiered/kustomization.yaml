@@ -1,8 +1,11 @@
-# Access to the bucket of tiered storage, which the overlay names: see overlays/tiered. The keys are in a secret, which no manifest has:
+# Access to the bucket of tiered storage, and the job that restores a cluster from it. The overlay names the bucket: see overlays/tiered.
+# The keys are in a secret, which no manifest has:
 #   kubectl create secret generic ketcd-store --from-file=credentials
 # For the pods' identity instead of keys, see docs/tiered-storage.md.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
+resources:
+  - restore.yaml
 patches:
   - path: statefulset.yaml
   # The job of the component `backup`, if that is listed before this one.
