@@ -1,6 +1,7 @@
 //! Chosen histories, one for each way in which an accident could erase acknowledged records.
 
-use harness::{client, eventually_blocking, pause, program, scenario};
+use harness::client::share_member::{ShareMember, lags};
+use harness::{client, eventually, eventually_blocking, pause, program, scenario};
 use kafka_protocol::messages::FindCoordinatorRequest;
 use ketcd::protocol::records::batch::BATCH_HEADER_BYTES;
 
@@ -422,6 +423,69 @@ fn topic_that_has_vanished_in_a_restore_is_not_auto_created_and_keeps_its_offset
                 1
             );
         }
+    });
+}
+
+#[test]
+fn topic_that_was_undeleted_after_the_backup_is_not_auto_created() {
+    run(async |operator| {
+        let topic = operator.create_topic(1, 2, false).await;
+        operator.run(&format!("topic delete {topic} --yes"));
+        let backup = operator.backup();
+        operator.run(&format!("topic undelete {topic}"));
+        operator.cluster.until_in_sync(&topic).await;
+
+        operator.restore(under_running_brokers(RestoreMethod::Lost(Some(backup)))).await;
+        operator.request_vanished_topics().await;
+    });
+}
+
+#[test]
+fn topic_that_has_vanished_unseen_is_not_auto_created_by_the_brokers_with_its_logs() {
+    run(async |operator| {
+        let topic = operator.create_topic(1, 4, false).await;
+        let id = operator.attempt(&format!("topic describe {topic} -o json")).json()[0]["id"]
+            .as_str()
+            .unwrap()
+            .to_owned();
+        operator.stop(&[1, 2, 3, 4]);
+        operator
+            .delete_keys(&[
+                &format!("topics/name/{topic}"),
+                &format!("topics/id/{id}"),
+                &format!("partitions/{id}"),
+            ])
+            .await;
+
+        operator.start_others().await;
+        operator.request_vanished_topics().await;
+    });
+}
+
+#[test]
+fn share_group_keeps_its_start_offset_in_a_topic_that_has_vanished() {
+    run(async |operator| {
+        let address = operator.cluster.at(1).bootstrap();
+        // The backup must have the internal topics.
+        ShareMember::join(&address, "other", "m", AGING).await;
+        let backup = operator.backup();
+
+        operator.run("topic create jobs -p 1");
+        operator.records.topics().entry("jobs".to_owned()).or_default();
+        operator.records.write_to_all("jobs").await;
+        let mut member = ShareMember::join(&address, "workers", "m", "jobs").await;
+        member.fetch_loaded(|request| request.max_wait_ms = 100).await;
+        let start = eventually("the start is stored", async || {
+            lags(&mut member.coordinator, "workers").await.first().map(|lag| lag.0).filter(|start| *start > 0)
+        })
+        .await;
+
+        operator.restore(under_running_brokers(RestoreMethod::Lost(Some(backup)))).await;
+        operator.repair().await;
+        eventually_blocking("the group has its start", || {
+            let lag = operator.attempt("group lag workers -o json");
+            lag.code == 0 && lag.json()[0]["partitions"][0]["committed"] == start
+        });
     });
 }
 

@@ -195,6 +195,13 @@ impl ClusterImage {
         self.topic_by_id(id).is_none() && self.undo(id).is_none()
     }
 
+    /// As [`ClusterImage::is_gone`], but not for a topic that may only have vanished in an accident, and whose logs an operator can adopt.
+    pub fn is_known_as_deleted(&self, id: TopicId) -> bool {
+        let had_accident =
+            self.restored_revision != 0 || self.restore_generation != 0 || !self.held.is_empty();
+        self.is_gone(id) && (self.topics.contains_key(&id) || !had_accident)
+    }
+
     /// What a deleted topic needs to come back; `None` if it cannot, or is not deleted.
     pub fn undo(&self, topic: TopicId) -> Option<&UndeleteInfo> {
         self.topic_values.get(&topic)?.undo.as_deref()

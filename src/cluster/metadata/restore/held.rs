@@ -79,10 +79,9 @@ fn held_values(
     for Difference { key, what, harm, .. } in lost {
         match (key, harm, fresh.setting(key)) {
             (Key::TopicById(id), Some(Risk::TopicVanishes), _) => {
-                let Some(topic) = known.topics.get(id).filter(|_| !fresh.topics.contains_key(id)) else {
-                    continue;
-                };
-                if !fresh.topic_names.contains_key(&topic.name) {
+                if let Some(topic) = known.topics.get(id)
+                    && !fresh.topic_names.contains_key(&topic.name)
+                {
                     held.insert(config_key(&topic.name), free_name(what, source));
                 }
             }

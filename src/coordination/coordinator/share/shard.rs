@@ -132,7 +132,7 @@ impl Shard for ShareShard {
 
     fn image_changed(&mut self, context: &mut Context<'_>) {
         let image = context.image;
-        for (key, _) in self.states.extract_if(.., |key, _| image.is_gone(key.topic)) {
+        for (key, _) in self.states.extract_if(.., |key, _| image.is_known_as_deleted(key.topic)) {
             context.write(Record::Snapshot(key, None));
         }
         for key in std::mem::take(&mut self.updated) {

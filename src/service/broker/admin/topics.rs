@@ -70,6 +70,17 @@ impl TopicSpec {
 }
 
 impl Admin {
+    /// Only its logs show that a topic has vanished if no broker has seen that, and the history of etcd is compacted.
+    async fn has_strays_of(&self, name: &TopicName) -> bool {
+        if is_internal(name.as_str()) {
+            return false;
+        }
+
+        let logs = Arc::clone(&self.strays);
+        let strays = self.cx.log_dirs.on_storage_thread(move || logs.strays()).await;
+        strays.iter().filter_map(|stray| stray.partition.as_ref()).any(|partition| partition.topic == *name)
+    }
+
     /// Creates a topic and waits until this broker serves it. With `validate_only` nothing is changed, and the topic has the zero id.
     pub async fn create_topic(
         &self,
@@ -87,7 +98,9 @@ impl Admin {
         if image.topic_names.contains_key(&name) {
             return Err(exists(&name));
         }
-        if spec.is_automatic && held::keeps_name_free(&image, name.as_str()) {
+        if spec.is_automatic
+            && (held::keeps_name_free(&image, name.as_str()) || self.has_strays_of(&name).await)
+        {
             let message = format!(
                 "topic {name} has vanished in a restore: adopt or delete its logs (ketcd topic strays), or run ketcd topic create"
             );

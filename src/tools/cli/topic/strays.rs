@@ -136,6 +136,11 @@ pub async fn adopt(args: AdoptArgs) -> Outcome {
             named.into_iter().find_map(|stray| stray.log.topic).ok_or_else(missing)?.to_string()
         }
     };
+    if cluster.topic(&name).await.is_ok_and(|topic| TopicId::new(topic.topic_id) != Some(args.id)) {
+        return Err(Error::failure(format!("topic {name} already exists"))
+            .help("give the logs another name: --name TOPIC"));
+    }
+
     let mut configs = args.configs;
     let is_deleted =
         undelete::deleted(&mut cluster).await.unwrap_or_default().iter().any(|topic| topic.id == args.id);

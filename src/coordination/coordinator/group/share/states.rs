@@ -130,8 +130,8 @@ impl ShareGroup {
     pub fn forget_deleted_topics(&mut self, context: &mut Context<'_>) {
         let image = context.image;
         self.change_states(context, |states| {
-            states.unsettled.retain(|topic, _| !image.is_gone(*topic));
-            states.initialized.retain(|topic, _| !image.is_gone(*topic));
+            states.unsettled.retain(|topic, _| !image.is_known_as_deleted(*topic));
+            states.initialized.retain(|topic, _| !image.is_known_as_deleted(*topic));
         });
     }
 

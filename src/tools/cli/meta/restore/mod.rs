@@ -39,8 +39,8 @@ Examples:
   # After the loss of etcd and all disks, from the bucket of tiered storage:
   ketcd meta restore s3://bucket/prod --etcd http://etcd-0:2379 --cluster prod --take-over --yes
 
-Name the directories or files of all brokers: the newest copy is used. Afterwards, the brokers compare the logs of each partition, and the most \
-complete one leads. --yes confirms only the changes that are printed. If a broker has seen a longer retention or fewer permissions, those apply until \
+Name the directories or files of all brokers: the newest copy is used. Afterwards, the brokers compare the logs of each partition, and the one \
+with the newest leader epoch, then the longest, leads. --yes confirms only the changes that are printed. If a broker has seen a longer retention or fewer permissions, those apply until \
 --accept confirms the restored ones.")]
 pub struct RestoreArgs {
     /// Backups, directories of backups, or the first of log.dirs of brokers; or their remote.storage.url
