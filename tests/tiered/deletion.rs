@@ -165,3 +165,31 @@ fn throttled_deletions_keep_their_progress() {
         tiered.until_only(&[]);
     });
 }
+
+#[test]
+fn full_disk_does_not_make_the_deletion_of_a_small_tiered_log_final() {
+    let disk = match harness::disk::MemoryDisk::mount("40m") {
+        Ok(disk) => disk,
+        Err(why) => return harness::skip(&why),
+    };
+    run(
+        1,
+        &["delete.undo.ms=3600000", &format!("log.dirs={}/data", disk.path().display())],
+        async |tiered| {
+            let partition = tiered.create_evicted(&[1]).await;
+            tiered.create_named("plain", &[1], &[("remote.storage.enable", "false")]).await.write(0..1).await;
+            tiered.command("topic delete t --yes").ok();
+            tiered.command("topic delete plain --yes").ok();
+
+            let ballast = disk.path().join("ballast");
+            std::fs::write(&ballast, vec![1; 38 << 20]).unwrap();
+            eventually_blocking("the later deletion is final", || {
+                !tiered.command("topic list --deleted").ok().contains("plain")
+            });
+
+            std::fs::remove_file(ballast).unwrap();
+            eventually_blocking("the topic comes back", || tiered.command("topic undelete t").code == 0);
+            partition.assert_has(0..7).await;
+        },
+    );
+}

@@ -394,7 +394,7 @@ fn first_broker_after_a_restore_of_deleted_keys_waits_for_the_logs_of_the_others
     for (keys, flag) in [("", ""), ("brokers/", " --replace")] {
         run(async |operator| {
             operator.stop(&[1]);
-            operator.records.write_to_all(AGING).await;
+            operator.records.write_to(&operator.cluster.answering(), AGING, 0).await;
             operator.stop(&[2, 3, 4]);
             operator.delete_keys(&[keys]).await;
             operator.confirm(&format!("meta restore {}{flag}", operator.cluster.data_of(2).display()));
@@ -470,7 +470,7 @@ fn share_group_keeps_its_start_offset_in_a_topic_that_has_vanished() {
         ShareMember::join(&address, "other", "m", AGING).await;
         let backup = operator.backup();
 
-        operator.run("topic create jobs -p 1");
+        operator.run("topic create jobs -p 1 -c retention.ms=-1");
         operator.records.topics().entry("jobs".to_owned()).or_default();
         operator.records.write_to_all("jobs").await;
         let mut member = ShareMember::join(&address, "workers", "m", "jobs").await;

@@ -168,3 +168,19 @@ fn records_are_copied_evicted_and_read_without_etcd() {
         partition.assert_has(0..11).await;
     });
 }
+
+#[test]
+fn keys_are_read_again_after_a_failed_call() {
+    run(1, &[], async |tiered| {
+        let partition = tiered.create_evicted(&[1]).await;
+        let folder = harness::directory();
+        let keys = folder.path().join("credentials");
+        std::fs::write(&keys, "aws_access_key_id=revoked\naws_secret_access_key=revoked").unwrap();
+        tiered.cluster.at(1).add_settings(&[format!("remote.storage.credentials.file={}", keys.display())]);
+        tiered.restart(1).await;
+        partition.until_unreadable(0).await;
+
+        std::fs::copy(tiered.bucket.credentials_file(), keys).unwrap();
+        partition.assert_has(0..7).await;
+    });
+}

@@ -116,7 +116,7 @@ pub fn apply(
 fn has_unchecked_end(partition: &Partition, leader_start: Offset) -> bool {
     let log = partition.log();
     let is_undecided = log.last_stable_offset() < leader_start && partition.tier().is_some();
-    log.log_end_offset() == leader_start && (is_undecided || missed_election(partition).is_some())
+    log.log_end_offset() == leader_start && (is_undecided || partition.missed_election().is_some())
 }
 
 /// Whether `records`, which follow `end`, skip offsets at or above the high watermark. Only compaction removes offsets, and only below the
@@ -160,7 +160,7 @@ fn diverged(
 
     // The leader has no epochs before its start, so the logs may diverge earlier.
     let may_diverge_earlier = leader_end.get() <= response.log_start_offset;
-    if may_diverge_earlier && !follows.in_sync && missed_election(partition).is_some() {
+    if may_diverge_earlier && !follows.in_sync && partition.missed_election().is_some() {
         return truncate(partition, follows, cut.to.min(log.log_start_offset()));
     }
     truncate(partition, follows, cut.to)
@@ -202,7 +202,7 @@ fn truncate(partition: &Arc<Partition>, follows: FollowerState, to: Offset) -> R
 
 /// Empties the log, which then begins at `at`. A tiered one gets the state of its producers from the bucket.
 fn restart(partition: &Arc<Partition>, epoch: LeaderEpoch, at: Offset) -> ResponseApplied {
-    if let Some(election) = missed_election(partition) {
+    if let Some(election) = partition.missed_election() {
         // No epoch shows whether the leader had the same records at these offsets (rule F3). The next response restarts the empty log.
         let records = Diverged::MaybeAcknowledged { election };
         return partition
@@ -227,15 +227,6 @@ fn restart(partition: &Arc<Partition>, epoch: LeaderEpoch, at: Offset) -> Respon
         }
         Ok(())
     }))
-}
-
-/// The unclean election since which the records of this log have not been compared with a leader's. `None` for an empty log.
-fn missed_election(partition: &Partition) -> Option<LeaderEpoch> {
-    let log = partition.log();
-    let election = partition.unclean_epoch()?;
-    let has_only_earlier_records =
-        log.latest_epoch() < Some(election) && log.log_start_offset() < log.log_end_offset();
-    (partition.has_missed(election) && has_only_earlier_records).then_some(election)
 }
 
 /// Handles OFFSET_OUT_OF_RANGE (rule F8). A ketcd leader sends its log start offset with it, and its log end offset as high watermark.

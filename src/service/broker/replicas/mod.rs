@@ -1,6 +1,7 @@
 //! The lifecycle of this broker's replicas: ISR changes, failed disks, repairs and removal.
 
 pub mod failed_disks;
+pub(super) mod full_followers;
 pub mod isr;
 mod links;
 mod offline;

@@ -96,6 +96,35 @@ impl Partition {
         self.compared_epoch.load(Ordering::Relaxed) < election.get()
     }
 
+    /// The unclean election since which the records of this log have not been compared with a leader's. `None` for an empty log.
+    pub fn missed_election(&self) -> Option<LeaderEpoch> {
+        let election = self.unclean_epoch()?;
+        let has_records = self.log.log_start_offset() < self.log.log_end_offset();
+        (has_records && self.has_missed(election) && self.log.latest_epoch() < Some(election))
+            .then_some(election)
+    }
+
+    /// Removes what the leader of `epoch` has evicted before `start`, from a replica that is offline and cannot be elected.
+    pub fn evict_while_offline(
+        &self,
+        epoch: LeaderEpoch,
+        start: Offset,
+    ) -> MaybeFuture<Result<(), Unusable>> {
+        // ORDER: the epoch, which is read first, shows that the record with the last unclean election is applied (rule F3).
+        let has_same_records = self.role().epoch() == epoch && self.missed_election().is_none();
+        let assigned = self.assigned.read();
+        if !has_same_records || assigned.offline_state.is_none() || assigned.role.epoch() != epoch {
+            return MaybeFuture::Ready(Ok(()));
+        }
+
+        let reason = RemovalReason::LeaderStart { epoch, start };
+        if start < self.log.log_end_offset() {
+            return self.log.raise_log_start(start, reason).map(Ok);
+        }
+        // The empty log stays behind the leader's, so its next fetch restarts it with the state of the producers.
+        self.log.restart_at(self.log.log_start_offset(), reason)
+    }
+
     /// The last election whose winner may have lacked acknowledged records.
     pub fn unclean_epoch(&self) -> Option<LeaderEpoch> {
         self.assigned.read().unclean_epoch

@@ -1,5 +1,5 @@
-//! A simulation of the leaders of one tiered partition. Replaced leaders go on working, and the store delays calls, fails them, and applies
-//! them late.
+//! A simulation of the leaders of one tiered partition. Replaced leaders go on working, and the store delays calls, fails them, applies them
+//! late, and loses objects.
 //!
 //! The fence and the planner of [`crate::tier`] are the broker's own. [`store`] stands for the bucket, and [`leader`] for a log and the task
 //! that makes the rounds. [`world`] makes the faults, and checks after every step that each acknowledged record which has not expired is read
@@ -25,15 +25,15 @@ pub const MUTATIONS: &[(Mutation, u64)] = &[
     (Mutation::R1Unstable, 0),
     (Mutation::R2Unconfirmed, 0),
     (Mutation::R2Unverified, 0),
-    (Mutation::R2NoClaim, 11),
+    (Mutation::R2NoClaim, 0),
     (Mutation::R2NoFence, 0),
     (Mutation::R3Unconfirmed, 2),
-    (Mutation::R3LaterTerm, 4),
+    (Mutation::R3LaterTerm, 21),
     (Mutation::R4UnknownIsDeleted, 0),
     (Mutation::R6AnyEpoch, 0),
     (Mutation::R6ShortLog, 1),
-    (Mutation::R7AbsentIsEmpty, 0),
-    (Mutation::R7OutdatedManifest, 0),
+    (Mutation::R7AbsentIsEmpty, 67),
+    (Mutation::R7OutdatedManifest, 37),
 ];
 
 fn run(seed: u64, bug: Option<Mutation>, prints: bool) -> (Result<(), String>, Counters) {

@@ -72,6 +72,8 @@ pub struct TierLeader {
     starting: CancellationToken,
     resigned: CancellationToken,
     elected_at: Duration,
+    /// `None` if the log was not recovered yet.
+    end_at_election: Option<Offset>,
 }
 
 /// What operators are told. Times are those of [`Clock::elapsed`](crate::types::Clock::elapsed).
@@ -135,6 +137,7 @@ impl TierLeader {
             starting: CancellationToken::new(),
             resigned: CancellationToken::new(),
             elected_at: storage.clock.elapsed(),
+            end_at_election: log.is_recovered().then(|| log.log_end_offset()),
             storage,
             prefix,
             log,

@@ -286,7 +286,7 @@ impl Rounds<'_> {
         let now = leader.storage.clock.earliest_ms();
         let arrived_ms = match oldest_ms {
             // Only timestamps tell how long records have waited under earlier leaders, which have kept the limit.
-            Some(oldest_ms) if self.compared.is_none() => {
+            Some(oldest_ms) if self.compared.is_none() && leader.is_inherited(uncopied.start) => {
                 let lag_max_ms = Millis::try_from(leader.copy_lag_max().as_millis()).unwrap_or(Millis::MAX);
                 oldest_ms.clamp(now.saturating_sub(lag_max_ms), now)
             }
@@ -320,6 +320,11 @@ impl Rounds<'_> {
 }
 
 impl TierLeader {
+    /// Whether the record at `offset` may be older than this leadership.
+    fn is_inherited(&self, offset: Offset) -> bool {
+        self.end_at_election.is_none_or(|end| offset < end)
+    }
+
     async fn raise_local_start(&self, to: Offset, reason: RemovalReason) {
         // Tiering may have been disabled during the round.
         if to > self.log.log_start_offset() && !self.has_resigned() {
