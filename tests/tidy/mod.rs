@@ -10,6 +10,7 @@
 //! - **Handlers**: the file of every API is registered.
 
 mod circles;
+mod promises;
 mod rules;
 mod source;
 
