@@ -10,7 +10,7 @@ use crate::topic::{Shape, Topic};
 use crate::{MIB, Options};
 
 const PARTITIONS: i32 = 20;
-/// A round deletes older manifests after it has evicted.
+/// A round may still list and delete objects after it has evicted.
 const END_OF_ROUNDS: Duration = Duration::from_secs(2);
 
 pub async fn measure(options: &Options, table: &mut Table) {

@@ -152,3 +152,36 @@ fn followers_whose_disks_filled_during_an_outage_evict_and_get_in_sync() {
         }
     });
 }
+
+#[test]
+fn follower_that_is_full_of_a_segment_which_waits_for_it_gets_in_sync() {
+    let disk = match harness::disk::MemoryDisk::mount("40m") {
+        Ok(disk) => disk,
+        Err(why) => return harness::skip(&why),
+    };
+    run(2, &["remote.storage.copy.lag.max.ms=2000"], async |tiered| {
+        tiered.cluster.at(2).add_settings(&[format!("log.dirs={}", disk.path().display())]);
+        tiered.restart(2).await;
+        let settings = [
+            ("internal.segment.bytes", "100000000"),
+            ("min.insync.replicas", "2"),
+            ("remote.log.copy.disable", "true"),
+            KEEP_LOCAL,
+        ];
+        let partition = tiered.create(&[1, 2], &settings).await;
+
+        let mut leader = partition.leader().await;
+        let batch = harness::client::batch(&[&"x".repeat(1_000_000)]);
+        for _ in 0..45 {
+            leader
+                .call_at(&harness::client::produce_request("t", 0, 1, Some(batch.clone())), 12)
+                .await
+                .unwrap();
+        }
+        tiered.cluster.at(2).wait_for_line(0, "replica is offline");
+
+        partition.configure(&[("remote.log.copy.disable", "false"), ("local.retention.ms", "1")]).await;
+        partition.until_local_start(45).await;
+        assert_eq!(partition.read(0..45).await.len(), 45);
+    });
+}

@@ -30,6 +30,10 @@ pub enum RemovalReason {
         epoch: LeaderEpoch,
         start: Offset,
     },
+    /// A follower that cannot write or be elected empties its log: all that it knows as committed lies before the leader's `start`.
+    FullFollower {
+        start: Offset,
+    },
     /// A confirmed manifest has the records before this offset, and the store has just shown their objects (rules R2, R6).
     Eviction {
         copied_end: Offset,
@@ -104,6 +108,7 @@ impl RemovalReason {
             | Self::IncompleteWrite { recovery_point: start } => offsets.start >= start.get(),
             Self::DeleteRecords { .. }
             | Self::SetAside { .. }
+            | Self::FullFollower { .. }
             | Self::Damage
             | Self::Reassignment { .. }
             | Self::TopicDeleted { .. }
@@ -118,7 +123,7 @@ impl RemovalReason {
             Self::RetentionTime { .. } => RemovalLabel::RetentionTime,
             Self::RetentionSize { .. } => RemovalLabel::RetentionSize,
             Self::DeleteRecords { .. } => RemovalLabel::DeleteRecords,
-            Self::LeaderStart { .. } => RemovalLabel::LeaderStart,
+            Self::LeaderStart { .. } | Self::FullFollower { .. } => RemovalLabel::LeaderStart,
             Self::Eviction { .. } => RemovalLabel::Eviction,
             Self::Compaction { .. } => RemovalLabel::Compaction,
             Self::Divergence { .. } => RemovalLabel::Divergence,
@@ -146,6 +151,9 @@ impl fmt::Display for RemovalReason {
             Self::DeleteRecords { who } => write!(f, "{who} has requested it"),
             Self::LeaderStart { epoch, start } => {
                 write!(f, "the leader's local log begins at {start} in epoch {epoch}")
+            }
+            Self::FullFollower { start } => {
+                write!(f, "the disk is full; the bucket has those before {start}, and the leader the rest")
             }
             Self::Eviction { copied_end } => write!(f, "the bucket has the records before {copied_end}"),
             Self::Compaction { keys_end } => write!(f, "each key keeps its last record before {keys_end}"),

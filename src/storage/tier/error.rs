@@ -13,7 +13,7 @@ pub enum TierError {
     Store(String),
     #[error("the store does not delete objects: {0}")]
     NotDeleted(String),
-    #[error("the object {0} has vanished from the bucket, so its records stay on the disks")]
+    #[error("the object {0} is no longer intact in the bucket, so its records stay on the disks")]
     Vanished(String),
     #[error("the controller has not marked the bucket as this cluster's yet")]
     NotMarked,
@@ -88,5 +88,13 @@ impl TierError {
             }
             Self::Log(_) | Self::NothingToGiveUp => "see the other problems of this broker",
         }
+    }
+}
+
+/// `None` if the store works, but does not have it intact.
+pub(super) fn unless_lost<T>(read: TierResult<T>) -> TierResult<Option<T>> {
+    match read {
+        Err(error) if error.is_loss() => Ok(None),
+        read => read.map(Some),
     }
 }

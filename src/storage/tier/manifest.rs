@@ -26,7 +26,8 @@ pub struct Term {
 }
 
 /// The part of an object's name that no other object has.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
 pub struct Version {
     pub term: Term,
     pub number: u64,
@@ -36,6 +37,20 @@ impl fmt::Display for Version {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Term { restore_generation, leader_epoch, broker_epoch, count } = self.term;
         write!(f, "{restore_generation}.{leader_epoch}.{broker_epoch}.{count}-{}", self.number)
+    }
+}
+
+impl From<Version> for String {
+    fn from(version: Version) -> Self {
+        version.to_string()
+    }
+}
+
+impl TryFrom<String> for Version {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        Self::parse(&text).ok_or("a version is malformed")
     }
 }
 
@@ -66,7 +81,7 @@ impl Version {
 
 /// The batches from the end of the piece before it to the end of a segment of the leader that copied them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(into = "PieceRow", try_from = "PieceRow")]
+#[serde(into = "PieceRow", from = "PieceRow")]
 pub struct Piece {
     pub start: Offset,
     pub end: Offset,
@@ -80,33 +95,44 @@ pub struct Piece {
 }
 
 /// A piece without the names of its fields, which would double the size of a manifest.
-type PieceRow = (Offset, Offset, String, u64, usize, Millis, Millis);
+type PieceRow = (Offset, Offset, Version, u64, usize, Millis, Millis);
 
 impl From<Piece> for PieceRow {
     fn from(piece: Piece) -> Self {
         let Piece { start, end, version, size_bytes, meta_bytes, largest_timestamp, uploaded_ms } = piece;
-        (start, end, version.to_string(), size_bytes, meta_bytes, largest_timestamp, uploaded_ms)
+        (start, end, version, size_bytes, meta_bytes, largest_timestamp, uploaded_ms)
     }
 }
 
-impl TryFrom<PieceRow> for Piece {
-    type Error = &'static str;
-
-    fn try_from(row: PieceRow) -> Result<Self, Self::Error> {
+impl From<PieceRow> for Piece {
+    fn from(row: PieceRow) -> Self {
         let (start, end, version, size_bytes, meta_bytes, largest_timestamp, uploaded_ms) = row;
-        let version = Version::parse(&version).ok_or("a version is malformed")?;
-        Ok(Self { start, end, version, size_bytes, meta_bytes, largest_timestamp, uploaded_ms })
+        Self { start, end, version, size_bytes, meta_bytes, largest_timestamp, uploaded_ms }
     }
 }
 
 impl Piece {
+    /// Stands for the pieces of a list that is lost. It has no objects, and as little size and age as possible, so retention keeps it longest.
+    pub(super) fn unknown(Range { start, end }: Range<Offset>) -> Self {
+        Self { start, end, size_bytes: 1, largest_timestamp: Millis::MAX, ..Self::default() }
+    }
+
+    pub fn is_unknown(&self) -> bool {
+        self.version == Version::default()
+    }
+
+    /// What the names of the pieces that begin at `start` begin with. They sort by that offset.
+    pub fn names_from(prefix: &str, start: Offset) -> String {
+        format!("{prefix}/pieces/{:020}", start.get())
+    }
+
     /// The object with its batches.
     pub fn log_name(&self, prefix: &str) -> String {
-        format!("{prefix}/pieces/{:020}-{}.log", self.start.get(), self.version)
+        format!("{}-{}.log", Self::names_from(prefix, self.start), self.version)
     }
 
     pub fn meta_name(&self, prefix: &str) -> String {
-        format!("{prefix}/pieces/{:020}-{}.meta", self.start.get(), self.version)
+        format!("{}-{}.meta", Self::names_from(prefix, self.start), self.version)
     }
 
     /// The names and sizes of both of its objects.
@@ -147,6 +173,9 @@ pub struct Manifest {
     /// An offset, and the name below the partition's folder of an object that lists the pieces before it. The stored manifest leaves
     /// those out, so that a commit does not cost more with each piece.
     pub base: Option<(Offset, String)>,
+    /// Pieces with lower versions are no orphans: a manifest that was lost may have listed them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keeps_unlisted_before: Option<Version>,
 }
 
 impl Manifest {

@@ -170,24 +170,38 @@ impl Planner<'_> {
         let idle_max = self.config.local_retention_ms.unwrap_or(Millis::MAX).min(self.config.segment_ms);
         let idle_ms = self.now.saturating_sub(active.last_written_ms.min(self.local.idle_since_ms));
 
-        // A record may have come a round before it was seen, and the next round would be too late.
-        let lag_max = copy_lag_max(store, self.config).saturating_sub(store.task_interval.saturating_mul(2));
-        let lag = age(self.local.arrivals.oldest_ms().unwrap_or(self.now), self.now);
+        idle_ms > idle_max || self.is_copy_due(store) || self.config.local_retention_bytes == Some(0)
+    }
 
-        idle_ms > idle_max || lag >= lag_max || self.config.local_retention_bytes == Some(0)
+    /// Whether the oldest record that is not copied can wait no longer.
+    fn is_copy_due(self, store: &StoreConfig) -> bool {
+        // It may have come a round before it was seen, and the next round would be too late.
+        let lag_max = copy_lag_max(store, self.config).saturating_sub(store.task_interval.saturating_mul(2));
+        age(self.local.arrivals.oldest_ms().unwrap_or(self.now), self.now) >= lag_max
     }
 
     /// The offsets of the next piece: one of the `missing` that the log still has, or the rest of a sealed segment. Its records are committed,
     /// and their transactions decided (rule R1).
-    pub fn next_piece<'p>(self, missing: impl Iterator<Item = &'p Piece>) -> Option<Range<Offset>> {
+    pub fn next_piece<'p>(
+        self,
+        store: &StoreConfig,
+        missing: impl Iterator<Item = &'p Piece>,
+    ) -> Option<Range<Offset>> {
         let again = missing
             .map(|piece| self.manifest.offsets_of(piece))
             .find(|offsets| offsets.start >= self.local.start);
-        let sealed = self.local.uncopied.first().filter(|first| first.is_sealed);
-        let next = again.or(sealed.map(|first| self.manifest.end.max(self.local.start)..first.end))?;
+        let next = again.or_else(|| self.rest_of_sealed_segment(store))?;
 
         let is_stable = next.end <= self.local.last_stable_offset || mutated(Mutation::R1Unstable);
-        (is_stable && !self.config.remote_copy_disable).then_some(next)
+        (is_stable && !next.is_empty() && !self.config.remote_copy_disable).then_some(next)
+    }
+
+    fn rest_of_sealed_segment(self, store: &StoreConfig) -> Option<Range<Offset>> {
+        let sealed = self.local.uncopied.first().filter(|first| first.is_sealed)?;
+        // Its last records may wait for followers whose disks are full of the earlier ones.
+        let end =
+            if self.is_copy_due(store) { sealed.end.min(self.local.last_stable_offset) } else { sealed.end };
+        Some(self.manifest.end.max(self.local.start)..end)
     }
 }
 

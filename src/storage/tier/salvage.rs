@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::error::TierResult;
+use super::error::{TierResult, unless_lost};
 use super::fence::Fence;
 use super::manifest::Piece;
 use super::piece::{BLOCK_BYTES, Block, PieceMeta};
@@ -13,11 +13,12 @@ use super::piece_writer::PieceWriter;
 use super::store::Store;
 use crate::log::format::empty::empty_batches;
 use crate::log::{Permit, ReadError, RemovalReason};
-use crate::protocol::records::batch::{self, BatchHeader};
-use crate::types::Offset;
+use crate::protocol::records::batch::{self, BATCH_HEADER_BYTES, BatchHeader};
+use crate::protocol::records::marker::EndMarker;
+use crate::types::{Millis, Offset, Producer, ProducerEpoch, ProducerId};
 
 /// Gives up what is missing of the partition at `prefix`, which has no leader, in the name of `who`. Without a manifest that is everything.
-pub async fn give_up_missing(store: &Store, prefix: &str, who: &str) -> TierResult {
+pub async fn give_up_missing(store: &Store, prefix: &str, who: &str, now: Millis) -> TierResult {
     let mut fence = Fence::after_last_leader(store, prefix).await?;
     unless_lost(fence.claim(store).await)?;
     fence.find_missing(store).await?;
@@ -27,13 +28,19 @@ pub async fn give_up_missing(store: &Store, prefix: &str, who: &str) -> TierResu
         let reason = RemovalReason::DeleteRecords { who: who.to_owned() };
         let permit =
             Permit::new(&prefix, &reason, &(piece.start.get()..piece.end.get())).map_err(ReadError::from)?;
-        replace(store, &mut fence, &permit, piece).await?;
+        replace(store, &mut fence, &permit, piece, now).await?;
     }
     fence.commit(store).await
 }
 
 /// Replaces the `old` piece, or fills a gap with its offsets.
-pub(super) async fn replace(store: &Store, fence: &mut Fence, _: &Permit, old: Piece) -> TierResult {
+pub(super) async fn replace(
+    store: &Store,
+    fence: &mut Fence,
+    _: &Permit,
+    old: Piece,
+    now: Millis,
+) -> TierResult {
     let meta = unless_lost(PieceMeta::download(store, &old.meta_name(fence.prefix())).await)?;
     let aborted = meta.as_ref().map(|meta| meta.aborted.clone()).unwrap_or_default();
     let snapshot = meta.as_ref().and_then(PieceMeta::producer_snapshot);
@@ -54,16 +61,8 @@ pub(super) async fn replace(store: &Store, fence: &mut Fence, _: &Permit, old: P
     salvage.skip_to(old.end)?;
 
     let piece = salvage.writer.finish(store).await?;
-    fence.replace(Piece { uploaded_ms: old.ages_from(), ..piece });
+    fence.replace(Piece { uploaded_ms: old.ages_from().min(now), ..piece });
     Ok(())
-}
-
-/// `None` if the store works, but does not have it intact.
-pub(super) fn unless_lost<T>(read: TierResult<T>) -> TierResult<Option<T>> {
-    match read {
-        Err(error) if error.is_loss() => Ok(None),
-        read => read.map(Some),
-    }
 }
 
 struct Salvage<'a> {
@@ -82,7 +81,7 @@ impl Salvage<'_> {
     }
 
     fn skip_to(&mut self, end: Offset) -> Result<(), ReadError> {
-        let empty = empty_batches(self.rest().start..end.get(), self.epoch);
+        let empty = skipping_batches(self.rest().start..end.get(), self.epoch);
         if empty.is_empty() { Ok(()) } else { self.writer.add_block(&empty) }
     }
 
@@ -119,8 +118,10 @@ impl Salvage<'_> {
 
                 if header.is_transactional() {
                     // Only the index knew whether its transaction was aborted.
-                    block
-                        .extend(empty_batches(header.base_offset..rest.start, header.partition_leader_epoch));
+                    block.extend(skipping_batches(
+                        header.base_offset..rest.start,
+                        header.partition_leader_epoch,
+                    ));
                 } else {
                     block.push(batch);
                 }
@@ -134,6 +135,20 @@ impl Salvage<'_> {
         }
         Ok(())
     }
+}
+
+/// Batches that make consumers skip these offsets. The last one is the marker of no transaction, because KafkaJS does not get past a
+/// response with only empty batches.
+fn skipping_batches(offsets: Range<i64>, epoch: i32) -> Vec<Bytes> {
+    let Some(last) = offsets.clone().next_back() else { return Vec::new() };
+    let no_producer = Producer { id: ProducerId(-1), epoch: ProducerEpoch(-1) };
+    let marker = EndMarker { commits: true, coordinator_epoch: 0 }.batch(no_producer, -1);
+    let header = BatchHeader::parse(&marker).expect("a marker is a valid batch");
+    let mut header = BatchHeader { base_offset: last, partition_leader_epoch: epoch, ..header };
+
+    let mut batches = empty_batches(offsets.start..last, epoch);
+    batches.push(header.write(&marker.slice(BATCH_HEADER_BYTES..)).into());
+    batches
 }
 
 /// Reads the size of a block at `position`, or the whole batch there if that is larger.

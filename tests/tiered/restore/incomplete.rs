@@ -65,3 +65,14 @@ fn copy_that_has_listed_the_bucket_before_later_commits_restores_the_listed_reco
         partition.assert_has(0..6).await;
     });
 }
+
+#[test]
+fn pieces_after_the_newest_manifest_are_named() {
+    run(1, &[], async |tiered| {
+        tiered.create_evicted(&[1]).await;
+        until_announced(tiered, &["t-0: offsets 0 to 5"]);
+        lose_everything(tiered).await;
+        tiered.manifests().iter().skip(1).for_each(|name| tiered.bucket.delete(name));
+        until_announced(tiered, &["t-0: a manifest for 3 later pieces"]);
+    });
+}

@@ -127,6 +127,7 @@ fn damaged_manifest_stops_tiering_until_the_copied_records_are_given_up() {
         let partition = create_and_stop(tiered).await;
         tiered.flip(&tiered.manifests().pop().unwrap(), 40);
         assert_tiering_stops(tiered, &partition, "is damaged").await;
+        assert_eq!(tiered.command("topic trim t --partition 0 --unreadable 0-99 --yes").code, 1);
         tiered.has_only(&[0, 2, 4]).unwrap();
         assert_trim_repairs(tiered, &partition).await;
     });

@@ -2,9 +2,10 @@
 
 use harness::client::begin_transaction;
 use harness::eventually_blocking;
+use ketcd::protocol::records::batch;
 
 use crate::tiered::fixture::{KEEP_LOCAL, Tiered, run};
-use crate::tiered::partition::{LAST_COPIED, LOCAL_START, Partition};
+use crate::tiered::partition::{LAST_COPIED, LOCAL_START, Partition, bytes_of};
 
 const EVICT: (&str, &str) = ("local.retention.bytes", "1");
 
@@ -42,7 +43,8 @@ fn nothing_is_evicted_after_the_bucket_was_lost_and_a_new_one_gets_the_local_rec
 
 #[test]
 fn object_that_is_missing_or_cut_is_written_again_before_the_eviction() {
-    let accidents: [fn(&Tiered); 4] = [
+    let accidents: [fn(&Tiered); 5] = [
+        |tiered| drop(tiered.flip(&tiered.manifests().pop().unwrap(), 40)),
         |tiered| tiered.bucket.delete(&tiered.piece(2, ".log")),
         |tiered| tiered.bucket.delete(&tiered.piece(4, ".meta")),
         |tiered| tiered.bucket.put(&tiered.piece(0, ".log"), "short"),
@@ -83,6 +85,11 @@ fn advice_for_a_lost_piece_gives_up_only_its_offsets() {
         tiered.until_healthy();
         partition.assert_reads(0..2).await;
         assert_eq!(tiered.consume("t"), [0, 1, 4, 5, 6]);
+
+        // KafkaJS needs a record to get past these offsets.
+        let skipped = partition.until_fetched(&partition.fetch_request(2)).await.records.unwrap();
+        let (last, _) = batch::split(&skipped).last().unwrap().unwrap();
+        assert!(last.is_control() && last.record_count == 1 && last.base_offset == 3, "{last:?}");
     });
 }
 
@@ -134,10 +141,39 @@ fn earlier_manifest_applies_only_when_the_records_that_it_lacks_are_given_up() {
             tiered.cluster.restart(1).await;
             tiered.until_problem("remote_storage_failing");
             tiered.has_only(&[0, 2, 4, 6, 8]).unwrap();
+            let unlisted = tiered.piece(8, ".log");
 
             tiered.follow_advice("remote_storage_failing");
             tiered.until_healthy();
             assert_eq!(tiered.consume("t"), left);
+
+            tiered.restart(1).await;
+            partition.write(11..13).await;
+            partition.until_local_start(12).await;
+            assert!(tiered.objects().contains(&unlisted));
         });
     }
+}
+
+#[test]
+fn advice_for_a_lost_base_keeps_the_later_pieces_and_the_local_records() {
+    run(1, &[], async |tiered| {
+        let partition = tiered.create(&[1], &[("local.retention.bytes", &bytes_of(7))]).await;
+        partition.write(0..203).await;
+        partition.until_offset(LAST_COPIED, 201).await;
+        partition.write(203..207).await;
+        partition.until_offset(LAST_COPIED, 205).await;
+        partition.until_local_start(200).await;
+
+        tiered.cluster.stop(1);
+        tiered.bucket.delete(&tiered.piece(202, ".base"));
+        let unlisted = tiered.piece(2, ".log");
+        tiered.cluster.restart(1).await;
+        tiered.follow_advice("remote_storage_failing");
+
+        partition.configure(&[EVICT]).await;
+        partition.until_local_start(206).await;
+        assert_eq!(tiered.consume("t"), Vec::from_iter(200..207));
+        assert!(tiered.objects().contains(&unlisted));
+    });
 }

@@ -114,7 +114,8 @@ fn not_restored(cx: &BrokerContext, image: &ClusterImage) -> Found {
     let (first, error) = failed.next()?;
     let count = failed.count() + 1;
     let text = format!(
-        "{count} restored partitions are not served until they have their backup, the first is {} ({error}): {}",
+        "{count} restored partitions are not served until they have their backup, the first is {} ({error}): {}; to go on without its \
+         records, delete the topic and create it again",
         first.name(),
         error.repair()
     );
@@ -153,7 +154,13 @@ fn repair_of(TopicPartition { topic, partition }: &TopicPartition, Loss { offset
     let first = offsets.start.get();
     let last = first.max(offsets.end.get() - 1);
     let command = format!("ketcd topic trim {topic} --partition {partition} --unreadable {first}-{last}");
-    format!("{}, or give up just the records that cannot be read: {command}", error.repair())
+    let which = match error {
+        TierError::Missing(name) | TierError::Damaged(name) if !name.ends_with(".base") => {
+            "just the records that cannot be read"
+        }
+        _ => "the offsets that no manifest lists, whose objects stay in the bucket",
+    };
+    format!("{}, or give up {which}: {command}", error.repair())
 }
 
 fn behind(cx: &BrokerContext, led: &[Led]) -> Found {
@@ -168,7 +175,8 @@ fn behind(cx: &BrokerContext, led: &[Led]) -> Found {
     let behind: Vec<_> = led.iter().filter(is_behind).collect();
     let text = format!(
         "the copying of {} partitions to the bucket is behind, so their disks fill and a restore would lack more records, the first is \
-         {}{}: look for a slow store, a low remote.log.manager.copy.max.bytes.per.second, or a transaction that stays open",
+         {}{}: look for a slow store, a low remote.log.manager.copy.max.bytes.per.second, replicas that are not in sync, \
+         or a transaction that stays open",
         behind.len(),
         behind.first()?.name,
         oldest(cx, behind.iter().copied())

@@ -117,12 +117,13 @@ impl Partition {
             return MaybeFuture::Ready(Ok(()));
         }
 
-        let reason = RemovalReason::LeaderStart { epoch, start };
-        if start < self.log.log_end_offset() {
-            return self.log.raise_log_start(start, reason).map(Ok);
+        if start < self.log.high_watermark() || start == Offset::ZERO {
+            return self.log.raise_log_start(start, RemovalReason::LeaderStart { epoch, start }).map(Ok);
         }
-        // The empty log stays behind the leader's, so its next fetch restarts it with the state of the producers.
-        self.log.restart_at(self.log.log_start_offset(), reason)
+
+        // Uncommitted records would keep the whole segment. The empty log stays behind the leader's, so its next fetch restarts it with
+        // the state of the producers.
+        self.log.restart_at(Offset::ZERO, RemovalReason::FullFollower { start })
     }
 
     /// The last election whose winner may have lacked acknowledged records.

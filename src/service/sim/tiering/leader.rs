@@ -188,7 +188,9 @@ impl Leader {
         }
         for _ in 0..3 {
             let missing = fence.missing().map(|(piece, _)| piece);
-            let Some(offsets) = self.plan(fence.wanted(), |planner| planner.next_piece(missing)) else {
+            let Some(offsets) =
+                self.plan(fence.wanted(), |planner| planner.next_piece(&self.shared.store_config, missing))
+            else {
                 return;
             };
             if self.upload(fence, offsets).await.is_err() {

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::Fence;
-use super::read::{list_pieces, manifest_name};
+use super::read::{list_pieces, manifest_name, read};
 use crate::tier::error::{TierError, TierResult};
 use crate::tier::manifest::{Manifest, Piece, Version};
 use crate::tier::piece::PieceMeta;
@@ -57,7 +57,7 @@ impl Fence {
 
     /// Stands for the pieces in a `gap`, which a lost manifest may have listed, with the age of the last one.
     async fn last_unlisted(&self, bucket: &impl Bucket, gap: Range<Offset>) -> TierResult<Option<Piece>> {
-        let name_at = |offset: Offset| format!("{}/pieces/{:020}", self.prefix, offset.get());
+        let name_at = |offset| Piece::names_from(&self.prefix, offset);
         let is_own_index = |name: &&String| {
             name.ends_with(".meta") && Version::of_piece(name).is_some_and(|version| self.may_delete(version))
         };
@@ -69,13 +69,7 @@ impl Fence {
 
         let meta = PieceMeta::download(bucket, name).await?;
         let largest_timestamp = meta.blocks.iter().map(|block| block.largest_timestamp).max().unwrap_or(-1);
-        Ok(Some(Piece {
-            start: gap.start,
-            end: gap.end,
-            size_bytes: 1,
-            largest_timestamp,
-            ..Piece::default()
-        }))
+        Ok(Some(Piece { largest_timestamp, ..Piece::unknown(gap) }))
     }
 
     /// Asks the store for the objects with these `offsets`, and returns the offset before which the log may evict them.
@@ -108,17 +102,28 @@ impl Fence {
     }
 
     async fn verify_manifest(&mut self, bucket: &impl Bucket, manifest: &Manifest) -> TierResult {
-        let mut names = vec![manifest_name(&self.prefix, self.confirmed_version)];
-        names.extend(self.base_of(manifest));
-
-        for name in names {
-            if bucket.size_of(&name).await?.is_none_or(|size| size == 0) {
-                // The next commit writes both again.
+        match self.read_back(bucket, manifest).await {
+            Err(TierError::Missing(name) | TierError::Damaged(name)) => {
+                // The next commit writes the manifest and its base again.
                 self.wanted = Arc::new(Manifest::clone(&self.wanted));
                 self.retire_base();
                 self.request_listing();
-                return Err(TierError::Vanished(name));
+                Err(TierError::Vanished(name))
             }
+            other => other,
+        }
+    }
+
+    async fn read_back(&mut self, bucket: &impl Bucket, manifest: &Manifest) -> TierResult {
+        read(bucket, manifest_name(&self.prefix, self.confirmed_version)).await?;
+        let Some(base) = self.base_of(manifest) else { return Ok(()) };
+
+        // A base may have megabytes, so it is read only when it is new or its size has changed.
+        let size = bucket.size_of(&base).await?.ok_or_else(|| TierError::Missing(base.clone()))?;
+        let seen = Some((base.clone(), size));
+        if self.verified_base != seen {
+            read(bucket, base).await?;
+            self.verified_base = seen;
         }
         Ok(())
     }
@@ -183,6 +188,7 @@ impl Fence {
         for name in listed.into_keys() {
             if let Some(version) = Version::of_piece(&name)
                 && !needed.contains(&version)
+                && Some(version) > self.wanted.keeps_unlisted_before
                 && (self.may_delete(version) || mutated(Mutation::R3LaterTerm))
             {
                 self.garbage.push(name);

@@ -18,7 +18,7 @@ use bytes::Bytes;
 
 pub use self::evidence::Expected;
 use self::read::{CLAIM, manifest_name, manifests};
-pub use self::read::{list_pieces, newest_manifest};
+pub use self::read::{list_pieces, manifest_without_base, newest_manifest};
 use super::error::{TierError, TierResult};
 use super::manifest::{Manifest, Piece, Term, Version};
 use super::store::Bucket;
@@ -59,6 +59,8 @@ pub struct Fence {
     wanted: Arc<Manifest>,
     /// The name of the base of earlier manifests.
     earlier_base: Option<String>,
+    /// The name and the size of the last base that was read before an eviction.
+    verified_base: Option<(String, u64)>,
     /// The piece whose upload has not ended.
     uploading: Option<Version>,
     /// Objects to delete when `wanted` is confirmed.
@@ -116,7 +118,8 @@ impl Fence {
         self.version
     }
 
-    /// Fences all earlier leaders, and reads their manifest for the first commit. Returns whether there is one.
+    /// Fences all earlier leaders, and reads their manifest for the first commit. Returns whether there is one. If it is lost,
+    /// [`Fence::wanted`] has what is left of it.
     pub async fn claim(&mut self, bucket: &impl Bucket) -> TierResult<bool> {
         if self.confirmed.is_some() {
             return Ok(true);
@@ -134,7 +137,12 @@ impl Fence {
             bucket.put(&manifest_name(&self.prefix, claim), Bytes::new()).await?;
         }
 
-        let Some(newest) = newest_manifest(bucket, &self.prefix).await? else { return Ok(false) };
+        let newest = newest_manifest(bucket, &self.prefix).await;
+        if newest.as_ref().is_err_and(TierError::is_loss) {
+            self.wanted = Arc::new(manifest_without_base(bucket, &self.prefix).await?.unwrap_or_default());
+        }
+
+        let Some(newest) = newest? else { return Ok(false) };
         self.wanted = Arc::new(newest);
         Ok(true)
     }
@@ -212,6 +220,11 @@ impl Fence {
         for piece in manifest.pieces.extract_if(.., |piece| piece.end <= start) {
             self.garbage.extend([piece.log_name(&self.prefix), piece.meta_name(&self.prefix)]);
         }
+    }
+
+    /// To be called when an operator gives up a lost manifest.
+    pub(super) fn keep_unlisted_pieces(&mut self) {
+        Arc::make_mut(&mut self.wanted).keeps_unlisted_before = Some(self.version);
     }
 
     /// To be called if objects may be missing or left over: see [`Fence::compare_with_listing`].

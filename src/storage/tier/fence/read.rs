@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::tier::error::{TierError, TierResult};
-use crate::tier::manifest::{Manifest, Version};
+use crate::tier::error::{TierError, TierResult, unless_lost};
+use crate::tier::manifest::{Manifest, Piece, Version};
 use crate::tier::store::{Bucket, Sizes};
 use crate::types::mutation::{Mutation, mutated};
 
@@ -38,9 +38,24 @@ pub async fn newest_manifest(bucket: &impl Bucket, prefix: &str) -> TierResult<O
     read_newest(bucket, prefix).await
 }
 
+/// What is left if [`newest_manifest`] has lost only its base. One [`Piece::is_unknown`] stands for the pieces of that.
+pub async fn manifest_without_base(bucket: &impl Bucket, prefix: &str) -> TierResult<Option<Manifest>> {
+    let Some(newest) = newest_version(bucket, prefix).await? else { return Ok(None) };
+    let Some(mut manifest) = unless_lost(read(bucket, manifest_name(prefix, newest)).await)? else {
+        return Ok(None);
+    };
+    let Some((end, _)) = manifest.base.take() else { return Ok(None) };
+
+    manifest.pieces.insert(0, Piece::unknown(manifest.start..end));
+    Ok(Some(manifest))
+}
+
+async fn newest_version(bucket: &impl Bucket, prefix: &str) -> TierResult<Option<Version>> {
+    Ok(manifests(bucket, prefix).await?.into_iter().rfind(|version| version.number != CLAIM))
+}
+
 async fn read_newest(bucket: &impl Bucket, prefix: &str) -> TierResult<Option<Manifest>> {
-    let newest = manifests(bucket, prefix).await?.into_iter().rfind(|version| version.number != CLAIM);
-    let Some(newest) = newest else {
+    let Some(newest) = newest_version(bucket, prefix).await? else {
         // A leader commits before its first upload. Taken for an empty tier, these pieces would be deleted as orphans (rule R7).
         let pieces = list_pieces(bucket, prefix).await?;
         let is_new = pieces.is_empty() || mutated(Mutation::R7AbsentIsEmpty);
@@ -54,6 +69,6 @@ async fn read_newest(bucket: &impl Bucket, prefix: &str) -> TierResult<Option<Ma
     Ok(Some(manifest))
 }
 
-async fn read(bucket: &impl Bucket, name: String) -> TierResult<Manifest> {
+pub(super) async fn read(bucket: &impl Bucket, name: String) -> TierResult<Manifest> {
     Manifest::decode(&bucket.get(&name).await?).ok_or(TierError::Damaged(name))
 }

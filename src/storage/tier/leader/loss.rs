@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use super::TierLeader;
 use crate::log::{ReadError, RemovalReason};
-use crate::tier::error::{TierError, TierResult};
+use crate::tier::error::{TierError, TierResult, unless_lost};
 use crate::tier::fence::Fence;
-use crate::tier::manifest::Piece;
+use crate::tier::manifest::{Manifest, Piece};
 use crate::tier::plan;
-use crate::tier::salvage::{self, unless_lost};
+use crate::tier::salvage;
 use crate::types::Offset;
 
 #[derive(Debug, Clone)]
@@ -54,9 +54,9 @@ impl TierLeader {
         self.status.lock().loss = first.or(gap);
     }
 
-    /// Keeps the offsets that a claim has failed for. Without a manifest, those are all before the log.
+    /// Keeps the offsets that a claim has failed for.
     pub(super) fn note_failed_claim(&self, fence: &Fence, error: &TierError) {
-        let offsets = fence.wanted().end..self.log.log_start_offset();
+        let offsets = unlisted_offsets(fence.wanted(), self.log.log_start_offset());
         self.status.lock().loss = error.is_loss().then(|| Loss { offsets, error: error.clone() });
     }
 
@@ -75,28 +75,36 @@ impl TierLeader {
         let covers = |lost: &Range<Offset>| offsets.start <= lost.start && lost.end <= offsets.end;
 
         // The objects may have come back since they were reported.
-        let has_manifest = unless_lost(fence.claim(store).await)? == Some(true);
-        if fence.confirmed().is_none() && !covers(&(fence.wanted().end..local_start)) {
+        match fence.claim(store).await {
+            Err(error) if error.is_damaged_manifest() => return Err(TierError::NothingToGiveUp),
+            claimed => unless_lost(claimed)?,
+        };
+        fence.find_missing(store).await?;
+        let mut lost = self.lost_pieces(&fence, local_start);
+        lost.retain(|piece| covers(&fence.wanted().offsets_of(piece)));
+
+        let lacks_manifest = fence.confirmed().is_none();
+        let is_covered = if lacks_manifest {
+            covers(&unlisted_offsets(fence.wanted(), local_start))
+        } else {
+            !lost.is_empty()
+        };
+        if !is_covered {
             return Err(TierError::NothingToGiveUp);
         }
 
-        if has_manifest {
-            fence.find_missing(store).await?;
-            let mut lost = self.lost_pieces(&fence, local_start);
-            lost.retain(|piece| covers(&fence.wanted().offsets_of(piece)));
-            if lost.is_empty() {
-                return Err(TierError::NothingToGiveUp);
-            }
-
-            for piece in lost {
-                let permit = self
-                    .log
-                    .permit(reason.clone(), piece.start.get()..piece.end.get())
-                    .map_err(ReadError::from)?;
-                salvage::replace(store, &mut fence, &permit, piece).await?;
-            }
-        } else {
-            self.trim(&mut fence, local_start, reason)?;
+        if lacks_manifest || lost.iter().any(Piece::is_unknown) {
+            fence.keep_unlisted_pieces();
+        }
+        if fence.wanted().pieces.is_empty() {
+            self.trim(&mut fence, local_start, reason.clone())?;
+        }
+        for piece in lost {
+            let permit = self
+                .log
+                .permit(reason.clone(), piece.start.get()..piece.end.get())
+                .map_err(ReadError::from)?;
+            salvage::replace(store, &mut fence, &permit, piece, self.storage.clock.latest_ms()).await?;
         }
 
         self.commit(&mut fence).await?;
@@ -112,10 +120,9 @@ impl TierLeader {
         let damaged = self.damaged_piece().map(|(piece, _)| piece);
         lost.extend(damaged.filter(|piece| !lost.contains(piece) && manifest.pieces.contains(piece)));
 
-        // Before the first piece of a confirmed manifest, the partition begins with its log.
-        if fence.confirmed().is_none() || !manifest.pieces.is_empty() {
-            let gaps = plan::gaps(manifest, local_start);
-            lost.extend(gaps.map(|gap| Piece { start: gap.start, end: gap.end, ..Piece::default() }));
+        // Without pieces, the partition begins with its log.
+        if !manifest.pieces.is_empty() {
+            lost.extend(plan::gaps(manifest, local_start).map(Piece::unknown));
         }
 
         let evicted = lost.iter().map(|piece| evicted_part(piece, local_start));
@@ -126,4 +133,12 @@ impl TierLeader {
 /// The rest can be uploaded again.
 fn evicted_part(piece: &Piece, local_start: Offset) -> Piece {
     Piece { end: piece.end.min(local_start), ..*piece }
+}
+
+/// The evicted offsets that a manifest lacks which is outdated, or is what is left of a lost one.
+fn unlisted_offsets(manifest: &Manifest, local_start: Offset) -> Range<Offset> {
+    match manifest.pieces.first() {
+        Some(base) if base.is_unknown() => base.start..base.end.min(local_start),
+        _ => manifest.end..local_start,
+    }
 }

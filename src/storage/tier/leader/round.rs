@@ -201,8 +201,10 @@ impl Rounds<'_> {
 
     /// The offsets to upload. An interrupted upload of other ones ends, for example because its records have expired.
     async fn next_piece(&mut self) -> TierResult<Option<Range<Offset>>> {
+        let store = self.leader.storage.store.config();
         let fence = self.leader.fence.lock().await;
-        let next = self.planner(fence.wanted()).await?.next_piece(fence.missing().map(|(piece, _)| piece));
+        let next =
+            self.planner(fence.wanted()).await?.next_piece(store, fence.missing().map(|(piece, _)| piece));
         drop(fence);
 
         if let Some(writer) = self.interrupted.take_if(|writer| Some(&writer.offsets) != next.as_ref()) {

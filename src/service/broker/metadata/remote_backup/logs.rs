@@ -90,7 +90,7 @@ impl Writer {
 fn too_large(partitions: &[Arc<Partition>], max_bytes: u64) -> Option<(usize, String)> {
     let text = format!(
         "{} partitions of remote.storage.backup.topics have more than {max_bytes} bytes, the first is {}, so a restore would lack their \
-         later records: raise remote.storage.backup.max.bytes, or lower the topic's segment.bytes so that it is compacted sooner",
+         later records: raise remote.storage.backup.max.bytes, or lower the topic's segment.bytes so that its next record lets it be compacted",
         partitions.len(),
         partitions.first()?.name()
     );

@@ -7,6 +7,7 @@ use crate::cli::prelude::*;
 use crate::config::Entry;
 use crate::tier::backup::Version;
 use crate::tier::{Bucket as _, Marker, Owner, Store, TierError, salvage};
+use crate::types::Clock;
 
 /// How to reach a bucket. The flags override the configuration of a broker.
 #[derive(Debug, clap::Args)]
@@ -70,7 +71,9 @@ pub async fn give_up_missing(store: &Store, marker: &Marker, folders: &[String])
     store.set_owner(Owner { marker: Some(marker.clone()), is_read_only: false, last_backup });
 
     for folder in folders {
-        salvage::give_up_missing(store, folder, "ketcd meta restore").await.map_err(failed)?;
+        salvage::give_up_missing(store, folder, "ketcd meta restore", Clock::system().now_ms())
+            .await
+            .map_err(failed)?;
     }
     Ok(())
 }

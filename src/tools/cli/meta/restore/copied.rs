@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
-use crate::tier::fence::list_pieces;
-use crate::tier::{self, Loss, Manifest, Sizes, Store, TierError, TierResult};
+use crate::tier::fence::{list_pieces, manifest_without_base};
+use crate::tier::{self, Loss, Manifest, Piece, Sizes, Store, TierError, TierResult};
 use crate::types::{LeaderEpoch, Millis};
 
 #[derive(Default)]
@@ -15,6 +15,8 @@ pub struct CopiedRecords {
     pub leader_epoch: Option<LeaderEpoch>,
     /// The pieces that the manifest lists and the bucket lacks.
     pub missing: Vec<Loss>,
+    /// How many pieces the bucket has after the end of the manifest.
+    pub unlisted_pieces: usize,
     pub manifest: ManifestState,
 }
 
@@ -30,28 +32,43 @@ pub enum ManifestState {
 impl CopiedRecords {
     /// Fails only if a call does, which does not show that records are lost.
     pub async fn read(store: &Store, folder: String) -> TierResult<Self> {
-        let mut manifest = match tier::newest_manifest(store, &folder).await {
-            Ok(Some(manifest)) => manifest,
-            Ok(None) => return Ok(Self { folder, ..Self::default() }),
-            Err(error) if error.is_loss() => {
-                return Ok(Self { folder, manifest: ManifestState::Lost(error), ..Self::default() });
-            }
-            Err(error) => return Err(error),
-        };
+        match tier::newest_manifest(store, &folder).await {
+            Ok(Some(manifest)) => Self::of_manifest(store, folder, manifest, None).await,
+            Ok(None) => Ok(Self { folder, ..Self::default() }),
+            Err(error) if error.is_loss() => match manifest_without_base(store, &folder).await? {
+                Some(rest) => Self::of_manifest(store, folder, rest, Some(error)).await,
+                None => Ok(Self { folder, manifest: ManifestState::Lost(error), ..Self::default() }),
+            },
+            Err(error) => Err(error),
+        }
+    }
 
+    async fn of_manifest(
+        store: &Store,
+        folder: String,
+        mut manifest: Manifest,
+        lost_base: Option<TierError>,
+    ) -> TierResult<Self> {
         let listed = list_pieces(store, &folder).await?;
-        // The retention of a cluster that still runs may have deleted pieces in between.
-        if !missing(&manifest, &folder, &listed).is_empty()
-            && let Some(later) = tier::newest_manifest(store, &folder).await?
-        {
-            manifest.start = later.start.min(manifest.end);
+        let mut missing = missing(&manifest, &folder, &listed);
+        match (missing.first_mut(), lost_base) {
+            (Some(first), Some(error)) => first.error = error,
+            // The retention of a cluster that still runs may have deleted pieces in between.
+            (Some(_), None) => {
+                let later = tier::newest_manifest(store, &folder).await?.unwrap_or_default();
+                manifest.start = manifest.start.max(later.start).min(manifest.end);
+                missing.retain(|loss| loss.offsets.end > manifest.start);
+            }
+            (None, _) => {}
         }
 
+        let later_objects = listed.range(Piece::names_from(&folder, manifest.end)..);
         Ok(Self {
             offsets: manifest.start.get()..manifest.end.get(),
             last_ms: manifest.pieces.last().map(|piece| piece.largest_timestamp).filter(|ms| *ms >= 0),
             leader_epoch: manifest.epochs.latest().map(LeaderEpoch),
-            missing: missing(&manifest, &folder, &listed),
+            missing,
+            unlisted_pieces: later_objects.filter(|(name, _)| name.ends_with(".log")).count(),
             manifest: ManifestState::Intact,
             folder,
         })

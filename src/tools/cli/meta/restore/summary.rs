@@ -102,6 +102,11 @@ fn missing(Contents { image, partitions, .. }: &Contents) -> Vec<String> {
             ));
         }
 
+        if copied.unlisted_pieces > 0 {
+            let pieces = count(copied.unlisted_pieces, "later piece");
+            lines.push(format!("{name}: a manifest for {pieces}; unless their upload has just ended, bring the newest manifest back first"));
+        }
+
         let had_manifest = state.manifest_in == Some(image.tier_generation(topic.id));
         let error = match &copied.manifest {
             ManifestState::Lost(error) => error.clone(),
