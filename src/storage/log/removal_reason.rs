@@ -30,7 +30,7 @@ pub enum RemovalReason {
         epoch: LeaderEpoch,
         start: Offset,
     },
-    /// A follower that cannot write or be elected empties its log: all that it knows as committed lies before the leader's `start`.
+    /// A follower that cannot write empties its log: all of its committed records lie before the leader's `start`.
     FullFollower {
         start: Offset,
     },

@@ -12,14 +12,15 @@ use crate::broker::context::BrokerContext;
 use crate::broker::peers::{AtLatestVersion, Peers};
 use crate::client::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use crate::client::messages::{BrokerId, ListOffsetsRequest, TopicName};
-use crate::metadata::image::{ClusterImage, SelectedTopics};
+use crate::metadata::image::{ClusterImage, PartitionImage, SelectedTopics};
 use crate::replication::{OfflineReason, Partition};
 use crate::types::Offset;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const CONCURRENT_MAX: usize = 16;
-/// The timestamp with which ListOffsets asks for the start of the local log.
+/// The timestamps with which ListOffsets asks for the start of the local log, and for the high watermark.
 const EARLIEST_LOCAL: i64 = -4;
+const LATEST: i64 = -1;
 
 /// Runs until `stop`.
 pub async fn run(cx: Arc<BrokerContext>, peers: Arc<Peers>, stop: CancellationToken) {
@@ -48,26 +49,41 @@ fn is_full(partition: &Partition) -> bool {
 
 /// After a failure, the next round tries again.
 async fn evict(cx: &BrokerContext, peers: &Peers, image: &ClusterImage, partition: &Partition) -> Option<()> {
-    let name = partition.name();
-    let state = image.partition(partition.topic_id(), name.partition)?;
-    // A replica that can still be elected must keep the end of its log.
-    if state.isr.iter().chain(&state.elr).any(|replica| replica.id == cx.id()) {
+    let state = image.partition(partition.topic_id(), partition.name().partition)?;
+    if state.isr.iter().any(|replica| replica.id == cx.id()) {
         return None;
     }
 
+    // ORDER: the replica may come back and append while the leader is asked.
+    let log_end = partition.log().log_end_offset();
+    let start = ask_leader(peers, partition, state, EARLIEST_LOCAL).await?;
+    let high_watermark = ask_leader(peers, partition, state, LATEST).await.unwrap_or(log_end);
+
+    let evicted = partition.evict_while_offline(state.leader_epoch, start..high_watermark, log_end).await;
+    evicted
+        .inspect_err(
+            |error| debug!(partition = %partition.name(), %error, "a full replica keeps evicted records"),
+        )
+        .ok()
+}
+
+async fn ask_leader(
+    peers: &Peers,
+    partition: &Partition,
+    state: &PartitionImage,
+    timestamp: i64,
+) -> Option<Offset> {
+    let name = partition.name();
     let asked = ListOffsetsPartition::default()
         .with_partition_index(name.partition)
         .with_current_leader_epoch(state.leader_epoch.get())
-        .with_timestamp(EARLIEST_LOCAL);
+        .with_timestamp(timestamp);
     let topic = ListOffsetsTopic::default()
         .with_name(TopicName(name.topic.to_string().into()))
         .with_partitions(vec![asked]);
     let request = ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(vec![topic]);
-    let response = peers.ask_broker(state.leader?.id, &AtLatestVersion(request)).await.ok()?;
 
+    let response = peers.ask_broker(state.leader?.id, &AtLatestVersion(request)).await.ok()?;
     let listed = response.topics.first()?.partitions.first().filter(|listed| listed.error_code == 0)?;
-    let evicted = partition.evict_while_offline(state.leader_epoch, Offset::new(listed.offset)?).await;
-    evicted
-        .inspect_err(|error| debug!(partition = %name, %error, "a full replica keeps evicted records"))
-        .ok()
+    Offset::new(listed.offset)
 }

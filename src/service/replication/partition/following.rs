@@ -104,28 +104,6 @@ impl Partition {
             .then_some(election)
     }
 
-    /// Removes what the leader of `epoch` has evicted before `start`, from a replica that is offline and cannot be elected.
-    pub fn evict_while_offline(
-        &self,
-        epoch: LeaderEpoch,
-        start: Offset,
-    ) -> MaybeFuture<Result<(), Unusable>> {
-        // ORDER: the epoch, which is read first, shows that the record with the last unclean election is applied (rule F3).
-        let has_same_records = self.role().epoch() == epoch && self.missed_election().is_none();
-        let assigned = self.assigned.read();
-        if !has_same_records || assigned.offline_state.is_none() || assigned.role.epoch() != epoch {
-            return MaybeFuture::Ready(Ok(()));
-        }
-
-        if start < self.log.high_watermark() || start == Offset::ZERO {
-            return self.log.raise_log_start(start, RemovalReason::LeaderStart { epoch, start }).map(Ok);
-        }
-
-        // Uncommitted records would keep the whole segment. The empty log stays behind the leader's, so its next fetch restarts it with
-        // the state of the producers.
-        self.log.restart_at(Offset::ZERO, RemovalReason::FullFollower { start })
-    }
-
     /// The last election whose winner may have lacked acknowledged records.
     pub fn unclean_epoch(&self) -> Option<LeaderEpoch> {
         self.assigned.read().unclean_epoch

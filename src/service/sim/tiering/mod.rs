@@ -25,15 +25,15 @@ pub const MUTATIONS: &[(Mutation, u64)] = &[
     (Mutation::R1Unstable, 0),
     (Mutation::R2Unconfirmed, 0),
     (Mutation::R2Unverified, 0),
-    (Mutation::R2NoClaim, 0),
+    (Mutation::R2NoClaim, 1),
     (Mutation::R2NoFence, 0),
-    (Mutation::R3Unconfirmed, 2),
-    (Mutation::R3LaterTerm, 21),
+    (Mutation::R3Unconfirmed, 3),
+    (Mutation::R3LaterTerm, 2),
     (Mutation::R4UnknownIsDeleted, 0),
     (Mutation::R6AnyEpoch, 0),
     (Mutation::R6ShortLog, 1),
-    (Mutation::R7AbsentIsEmpty, 67),
-    (Mutation::R7OutdatedManifest, 37),
+    (Mutation::R7AbsentIsEmpty, 9),
+    (Mutation::R7OutdatedManifest, 15),
 ];
 
 fn run(seed: u64, bug: Option<Mutation>, prints: bool) -> (Result<(), String>, Counters) {

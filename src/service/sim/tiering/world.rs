@@ -274,7 +274,7 @@ impl World {
     }
 
     fn check_settled(&mut self) {
-        let manifest = self.leader().manifest.borrow().clone().unwrap();
+        let manifest = self.leader().manifest.borrow().clone().expect("the last leader has no manifest");
         assert_eq!(self.leader().log.borrow().start, self.acknowledged.len(), "old records stay on the disk");
 
         let listed =
