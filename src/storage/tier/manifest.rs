@@ -79,7 +79,7 @@ impl Version {
     }
 }
 
-/// The batches from the end of the piece before it to the end of a segment of the leader that copied them.
+/// The batches from the end of the piece before it to the end of a segment of the leader that copied them, or of its committed part.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(into = "PieceRow", from = "PieceRow")]
 pub struct Piece {

@@ -69,6 +69,9 @@ impl TopicSpec {
     }
 }
 
+/// A disk that hangs does not keep topics from being created.
+const STRAYS_WITHIN: Duration = Duration::from_secs(2);
+
 impl Admin {
     /// Only its logs show that a topic has vanished if no broker has seen that, and the history of etcd is compacted.
     async fn has_strays_of(&self, name: &TopicName) -> bool {
@@ -77,7 +80,8 @@ impl Admin {
         }
 
         let logs = Arc::clone(&self.strays);
-        let strays = self.cx.log_dirs.on_storage_thread(move || logs.strays()).await;
+        let strays = self.cx.log_dirs.on_storage_thread(move || logs.strays());
+        let strays = tokio::time::timeout(STRAYS_WITHIN, strays).await.unwrap_or_default();
         strays.iter().filter_map(|stray| stray.partition.as_ref()).any(|partition| partition.topic == *name)
     }
 

@@ -40,8 +40,8 @@ Examples:
   ketcd meta restore s3://bucket/prod --etcd http://etcd-0:2379 --cluster prod --take-over --yes
 
 Name the directories or files of all brokers: the newest copy is used. Afterwards, the brokers compare the logs of each partition, and the one \
-with the newest leader epoch, then the longest, leads. --yes confirms only the changes that are printed. If a broker has seen a longer retention or fewer permissions, those apply until \
---accept confirms the restored ones.")]
+with the newest leader epoch, then the longest, leads. --yes confirms only the changes that are printed. If a broker has seen a longer \
+retention or fewer permissions, those apply until --accept confirms the restored ones.")]
 pub struct RestoreArgs {
     /// Backups, directories of backups, or the first of log.dirs of brokers; or their remote.storage.url
     #[arg(value_name = "FILE|DIR|URL", required_unless_present = "accept")]
