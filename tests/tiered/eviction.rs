@@ -1,11 +1,11 @@
 //! Records leave the disks, but only when a confirmed manifest has them (rule R2).
 
 use harness::bucket::Action;
-use harness::client::now_ms;
+use harness::client::{begin_transaction, now_ms};
 use harness::eventually_blocking;
 
 use super::fixture::{KEEP_LOCAL, Tiered, is_for_partition, pause_for_rounds, run};
-use super::partition::{LAST_COPIED, START, bytes_of};
+use super::partition::{END, LAST_COPIED, START, bytes_of};
 
 /// Starts the broker, and kills it when the store has applied so many `calls` for its partition. Returns false if the bucket has only the
 /// wanted `pieces` with fewer calls.
@@ -184,4 +184,56 @@ fn follower_that_is_full_of_a_segment_which_waits_for_it_gets_in_sync() {
         partition.until_local_start(45).await;
         assert_eq!(partition.read(0..45).await.len(), 45);
     });
+}
+
+#[test]
+fn full_followers_get_in_sync_although_their_segment_has_an_open_transaction() {
+    let disks: Vec<_> = match ["40m"; 2].into_iter().map(harness::disk::MemoryDisk::mount).collect() {
+        Ok(disks) => disks,
+        Err(why) => return harness::skip(&why),
+    };
+    run(
+        3,
+        &[
+            "remote.storage.copy.lag.max.ms=2000",
+            "transaction.state.log.replication.factor=1",
+            "transaction.state.log.num.partitions=1",
+        ],
+        async |tiered| {
+            tiered.cluster.stop(2);
+            tiered.cluster.stop(3);
+            // This puts the transaction coordinator on the broker that does not fill.
+            let other = tiered.create_named("other", &[1], &[]).await;
+            begin_transaction(&mut other.leader().await, "other", "first", 600_000).await;
+            for (id, disk) in (2..).zip(&disks) {
+                tiered.cluster.at(id).add_settings(&[format!("log.dirs={}", disk.path().display())]);
+                tiered.cluster.restart(id).await;
+            }
+
+            let settings = [
+                ("internal.segment.bytes", "100000000"),
+                ("min.insync.replicas", "2"),
+                ("remote.log.copy.disable", "true"),
+                KEEP_LOCAL,
+            ];
+            let partition = tiered.create(&[1, 2, 3], &settings).await;
+            let mut leader = partition.leader().await;
+            let batch = harness::client::batch(&[&"x".repeat(1_000_000)]);
+            for offset in 0..35 {
+                if offset == 20 {
+                    begin_transaction(&mut leader, "t", "open", 600_000).await;
+                }
+                leader
+                    .call_at(&harness::client::produce_request("t", 0, 1, Some(batch.clone())), 12)
+                    .await
+                    .unwrap();
+            }
+            for id in [2, 3] {
+                tiered.cluster.at(id).wait_for_line(0, "replica is offline");
+            }
+
+            partition.configure(&[("remote.log.copy.disable", "false"), ("local.retention.ms", "1")]).await;
+            partition.until_offset(END, 36).await;
+        },
+    );
 }

@@ -179,6 +179,10 @@ impl ClusterImage {
         })
     }
 
+    pub fn restored_log_end(&self, topic: TopicId, partition: i32) -> Option<Offset> {
+        Offset::new(self.store_entry(&restored_log_entry(topic, partition))?.parse().ok()?)
+    }
+
     pub fn is_store_read_only(&self) -> bool {
         self.store_entry(READ_ONLY).is_some_and(|it| it != "false")
     }

@@ -8,10 +8,11 @@ use parking_lot::Mutex;
 
 use crate::config::StoreConfig;
 use crate::metadata::MetadataError;
-use crate::tier::Store;
+use crate::tier::{Store, TierResult};
 
-/// The first start of a cluster waits no longer for a call to its store.
+/// The first start of a cluster waits no longer for its store, and for each call.
 const TIMEOUT_MAX: Duration = Duration::from_secs(10);
+const PAUSE: Duration = Duration::from_millis(500);
 
 pub struct BucketCheck {
     store: Store,
@@ -25,8 +26,18 @@ impl BucketCheck {
         Self { store: Store::new(StoreConfig { request_timeout, ..config }), found: Mutex::default() }
     }
 
+    async fn find_cluster(&self) -> TierResult<Option<String>> {
+        let began = tokio::time::Instant::now();
+        loop {
+            match self.store.find_cluster().await {
+                Err(_) if began.elapsed() < TIMEOUT_MAX => tokio::time::sleep(PAUSE).await,
+                found => return found,
+            }
+        }
+    }
+
     pub async fn allows_new_cluster(self: Arc<Self>) -> Result<(), MetadataError> {
-        match self.store.find_cluster().await {
+        match self.find_cluster().await {
             Ok(found) => *self.found.lock() = found,
             Err(error) => warn!(%error, "the store does not tell whether it has a cluster to restore"),
         }

@@ -30,7 +30,7 @@ pub enum RemovalReason {
         epoch: LeaderEpoch,
         start: Offset,
     },
-    /// A follower that cannot write empties its log: all of its committed records lie before the leader's `start`.
+    /// A follower that cannot write empties its log: no election needs its records from the leader's `start` on.
     FullFollower {
         start: Offset,
     },

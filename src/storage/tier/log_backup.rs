@@ -15,7 +15,7 @@ use super::leader::Failure;
 use super::storage::RemoteStorage;
 use super::store::{Bucket as _, Store};
 use crate::log::format::empty::empty_batches;
-use crate::log::{AbortedTransaction, Log, ReadError, ReadOptions};
+use crate::log::{AbortedTransaction, Log, ReadError, ReadOptions, records_from};
 use crate::protocol::records::batch::{self, ATTRIBUTE_TRANSACTIONAL, BATCH_HEADER_BYTES, BatchHeader};
 use crate::types::{LeaderEpoch, Offset, checksum};
 
@@ -24,6 +24,7 @@ const READ_BYTES: usize = 1 << 20;
 /// The pause after a failed download.
 const PAUSE: Duration = Duration::from_secs(1);
 
+#[derive(Default)]
 pub struct LogBackup {
     batches: Bytes,
 }
@@ -45,14 +46,12 @@ impl LogBackup {
             }
 
             for batch in read.chunks.iter().flat_map(batch::split) {
+                let damaged =
+                    |reason: String| ReadError::Damaged { segment: from, position: 0, reason: reason.into() };
+                let (header, bytes) = batch.map_err(|error| damaged(error.to_string()))?;
                 // The copy gets a new checksum, which would hide damage.
-                let checked =
-                    batch.and_then(|(header, bytes)| header.verify_crc(&bytes).map(|()| (header, bytes)));
-                let (header, bytes) = checked.map_err(|error| ReadError::Damaged {
-                    segment: from,
-                    position: 0,
-                    reason: error.to_string().into(),
-                })?;
+                header.verify_crc(&bytes).map_err(|error| damaged(error.to_string()))?;
+                let (header, bytes) = records_from(header, bytes, from.get()).map_err(damaged)?;
 
                 from = Offset::new(header.next_offset()).unwrap_or(end);
                 if is_visible(&header, &aborted) {
@@ -119,11 +118,11 @@ const fn without_producer(header: BatchHeader) -> BatchHeader {
     }
 }
 
-/// A backup that the leader of a restored partition appends to its log before it serves.
+/// A backup that a leader appends to its log before it serves: after a restore, or after the loss of all replicas.
 pub struct LogRestore {
     storage: Arc<RemoteStorage>,
     folder: String,
-    /// A log that reaches this offset needs nothing of the backup.
+    /// The end that a restore has promised. Without a restore it is 0, and there may be no backup.
     pub end: Offset,
     failure: Mutex<Option<Failure>>,
 }
@@ -156,7 +155,7 @@ impl LogRestore {
     async fn read(&self) -> TierResult<LogBackup> {
         self.storage.store.check().await?;
         let newest = LogBackup::newest(&self.storage.store, &self.folder, &mut Vec::new()).await?;
-        newest
+        Some(newest.unwrap_or_default())
             .filter(|backup| backup.end() >= self.end)
             .ok_or_else(|| TierError::Missing(self.folder.clone()))
     }

@@ -145,3 +145,57 @@ fn share_group_goes_on_at_its_start_offset() {
         accept(&mut member, 2..6).await;
     });
 }
+
+#[test]
+fn log_that_was_lost_with_its_disk_gets_its_backup_without_a_restore() {
+    run(1, &[], async |tiered| {
+        let schemas = create_schemas(tiered).await;
+        write_keyed(&schemas, 0, 0).await;
+        until_announced(tiered, &["_schemas-0: its backup"]);
+
+        tiered.cluster.kill(1);
+        tiered.cluster.end_session(1).await;
+        std::fs::remove_dir_all(tiered.cluster.data_of(1)).unwrap();
+        tiered.cluster.restart(1).await;
+        write_keyed(&schemas, 1, 1).await;
+        schemas.assert_has(0..2).await;
+    });
+}
+
+#[test]
+fn log_that_has_lost_its_end_does_not_replace_its_backup() {
+    run(2, &[], async |tiered| {
+        let schemas = create_schemas(tiered).await;
+        write_keyed(&schemas, 0, 0).await;
+        tiered.cluster.stop(1);
+        write_keyed(&schemas, 1, 1).await;
+        until_announced(tiered, &["_schemas-0: its backup, up to offset 1"]);
+
+        tiered.cluster.stop(2);
+        std::fs::remove_dir_all(tiered.cluster.data_of(2)).unwrap();
+        tiered.cluster.restart(1).await;
+        tiered.command("config set --topic _schemas unclean.leader.election.enable=true").ok();
+        tiered.until_warning("remote_backup_incomplete");
+
+        tiered.cluster.stop(1);
+        restore(tiered, &format!("{TAKE_OVER} --replace")).ok();
+        for id in [1, 2] {
+            tiered.cluster.restart(id).await;
+        }
+        schemas.assert_has(0..2).await;
+    });
+}
+
+#[test]
+fn deleted_records_of_the_first_batch_do_not_come_back() {
+    run(1, &["remote.storage.backup.topics=t"], async |tiered| {
+        let partition = tiered.create(&[1], &[("remote.storage.enable", "false")]).await;
+        partition.append(&harness::client::batch(&["0", "1", "2"])).await;
+        partition.trim(2).await.unwrap();
+        partition.write(3..4).await;
+        until_announced(tiered, &["t-0: its backup, up to offset 3"]);
+
+        lose_and_restore(tiered).await;
+        assert_eq!(tiered.consume("t"), [2, 3]);
+    });
+}

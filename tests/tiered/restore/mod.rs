@@ -511,6 +511,8 @@ fn empty_broker_beside_the_bucket_of_a_lost_cluster_waits_for_the_restore() {
         until_announced(tiered, &["t-0: offsets 0 to 5"]);
         lose_everything(tiered).await;
 
+        let first = tiered.bucket.calls().len();
+        tiered.bucket.treat(Action::Answer(503, "SlowDown"), move |call| call.number < first + 4);
         let broker = tiered.cluster.at(1);
         let from = broker.line_count();
         broker.spawn();

@@ -57,14 +57,30 @@ async fn evict(cx: &BrokerContext, peers: &Peers, image: &ClusterImage, partitio
     // ORDER: the replica may come back and append while the leader is asked.
     let log_end = partition.log().log_end_offset();
     let start = ask_leader(peers, partition, state, EARLIEST_LOCAL).await?;
-    let high_watermark = ask_leader(peers, partition, state, LATEST).await.unwrap_or(log_end);
+    let needed_end = if gives_way(cx, partition, state, start) {
+        start
+    } else {
+        ask_leader(peers, partition, state, LATEST).await.unwrap_or(log_end)
+    };
 
-    let evicted = partition.evict_while_offline(state.leader_epoch, start..high_watermark, log_end).await;
+    let evicted = partition.evict_while_offline(state.leader_epoch, start..needed_end, log_end).await;
     evicted
         .inspect_err(
             |error| debug!(partition = %partition.name(), %error, "a full replica keeps evicted records"),
         )
         .ok()
+}
+
+/// Whether the replica gives up the rest of a segment that is partly evicted. Too few replicas are in sync to end an open transaction
+/// there, and no clean election needs this one.
+fn gives_way(
+    cx: &BrokerContext,
+    partition: &Partition,
+    state: &PartitionImage,
+    leader_start: Offset,
+) -> bool {
+    let is_spare = !state.elr.is_empty() && state.elr.iter().all(|replica| replica.id != cx.id());
+    is_spare && partition.log().log_start_offset() == leader_start && partition.log().begins_inside_segment()
 }
 
 async fn ask_leader(

@@ -1,5 +1,6 @@
 //! The problems and warnings of the tiered partitions that this broker leads.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -104,17 +105,22 @@ fn oldest<'a>(cx: &BrokerContext, partitions: impl Iterator<Item = &'a Led>) -> 
 }
 
 fn not_restored(cx: &BrokerContext, image: &ClusterImage) -> Found {
-    let mut failed = image.restored_logs().filter_map(|(topic, index, _)| {
-        let partition = cx.partitions.topic_by_id(topic)?.partition(index).cloned()?;
-        partition.check_leader(None).ok()?;
-        let failure = partition.log_restore()?.failure().filter(|failure| lasts(cx, failure))?;
-        Some((partition, failure.error))
-    });
+    let named = cx.broker_config().store.backup_topics.iter().filter_map(|name| Some(image.topic(name)?.id));
+    let topics: BTreeSet<_> = named.chain(image.restored_logs().map(|(topic, ..)| topic)).collect();
+    let held: Vec<_> = topics.into_iter().filter_map(|topic| cx.partitions.topic_by_id(topic)).collect();
+
+    let partitions = held.iter().flat_map(|topic| topic.partitions());
+    let mut failed =
+        partitions.filter(|partition| partition.stable_end().is_none()).filter_map(|partition| {
+            partition.check_leader(None).ok()?;
+            let failure = partition.log_restore()?.failure().filter(|failure| lasts(cx, failure))?;
+            Some((partition, failure.error))
+        });
 
     let (first, error) = failed.next()?;
     let count = failed.count() + 1;
     let text = format!(
-        "{count} restored partitions are not served until they have their backup, the first is {} ({error}): {}; to go on without its \
+        "{count} partitions are not served until they have their backup, the first is {} ({error}): {}; to go on without its \
          records, delete the topic and create it again",
         first.name(),
         error.repair()

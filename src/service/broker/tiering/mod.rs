@@ -100,12 +100,19 @@ impl Tiering {
         self.attach_backups(image, topic, held);
     }
 
-    /// Gives restored partitions the backups of their logs.
+    /// Gives the partitions that may have a backup of their log the way to it.
     fn attach_backups(&self, image: &ClusterImage, topic: &TopicImage, held: &Topic) {
-        for (_, index, end) in image.restored_logs().filter(|(id, ..)| *id == topic.id) {
-            if let Some(partition) = held.partition(index)
-                && partition.log_restore().is_none_or(|restore| restore.end != end)
-            {
+        let store = &self.cx.broker_config().store;
+        let is_named =
+            store.url.is_some() && store.backup_topics.iter().any(|name| name == topic.name.as_str());
+        if image.store_id().is_none() || !(is_named || image.restored_logs().any(|(id, ..)| id == topic.id)) {
+            return;
+        }
+
+        for partition in held.partitions() {
+            let index = partition.name().partition;
+            let end = image.restored_log_end(topic.id, index).unwrap_or_default();
+            if partition.log_restore().is_none_or(|restore| restore.end != end) {
                 let folder = backup::log_folder(&image.cluster_id, topic.id, index);
                 partition.set_log_restore(LogRestore::new(Arc::clone(self.storage()), folder, end));
             }

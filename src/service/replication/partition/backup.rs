@@ -6,9 +6,8 @@ use std::sync::{Arc, Weak};
 use ketcd_base::info;
 
 use super::transition::RoleTransition;
-use super::{Partition, Role};
+use super::{Applied, Partition, Role};
 use crate::log::{AppendError, Unusable};
-use crate::metadata::image::ClusterImage;
 use crate::tier::log_backup::{LogBackup, LogRestore};
 use crate::types::{LeaderEpoch, MaybeFuture, Offset};
 
@@ -30,13 +29,9 @@ impl Partition {
         self.log_restore.store(Some(restore));
     }
 
-    /// The backup that a leader in `image` may still lack.
-    pub(super) fn due_restore(&self, image: &ClusterImage) -> Option<Arc<LogRestore>> {
-        let restore = self.log_restore()?;
-        let mut waiting = image.restored_logs();
-        waiting
-            .any(|(topic, index, _)| topic == self.topic_id && index == self.name.partition)
-            .then_some(restore)
+    /// The backup that a new leader may lack.
+    pub(super) fn due_restore(&self, applied: &Applied) -> Option<Arc<LogRestore>> {
+        self.log_restore().filter(|restore| restore.end > Offset::ZERO || self.may_be_behind_bucket(applied))
     }
 
     /// Appends what the log lacks of the backup. No client has appended since the restore, so a new leader continues where the last one
@@ -47,12 +42,18 @@ impl Partition {
         start: Weak<RoleTransition>,
     ) -> Result<(), Unusable> {
         self.log.settled().await?;
-        while self.log.log_end_offset() < restore.end && self.is_starting(&start) {
+        // Without a restore, a log with records may have other ones than the backup.
+        let log_end = self.log.log_end_offset();
+        if log_end >= restore.end && log_end > Offset::ZERO {
+            return Ok(());
+        }
+
+        while self.is_starting(&start) {
             let Some(backup) = restore.download().await else { continue };
-            self.append_before_role(&backup, &start).await.map_err(|error| match error {
+            return self.append_before_role(&backup, &start).await.map_err(|error| match error {
                 AppendError::Unusable(unusable) => unusable,
                 other => Unusable::Io(Arc::new(io::Error::other(other.to_string()))),
-            })?;
+            });
         }
         Ok(())
     }
@@ -68,7 +69,7 @@ impl Partition {
         start: &Weak<RoleTransition>,
     ) -> MaybeFuture<Result<(), AppendError>> {
         let assigned = self.assigned.read();
-        if !self.is_starting(start) {
+        if !self.is_starting(start) || backup.end() == Offset::ZERO {
             return MaybeFuture::Ready(Ok(()));
         }
 

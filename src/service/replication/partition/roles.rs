@@ -160,7 +160,7 @@ impl Partition {
         self.tier().inspect(|tier| tier.resign());
         let waits_for =
             leads.as_ref().and_then(|it| self.lead_tier(it).filter(|_| self.may_be_behind_bucket(it)));
-        let restores = leads.as_ref().and_then(|applied| self.due_restore(&applied.image));
+        let restores = leads.as_ref().and_then(|applied| self.due_restore(applied));
         let is_ready = waits_for.is_none() && restores.is_none();
         let start = Start { id: Arc::default(), leads: leads.map(Box::new), waits_for, restores };
         let id = Arc::clone(&start.id);

@@ -203,29 +203,30 @@ impl Partition {
         }
     }
 
-    /// Removes what the leader of `epoch` has evicted from an offline replica that ends at `log_end`. The leader's log has the `committed`
-    /// offsets. This replica keeps its part of those, because it may be in the ELR.
+    /// Removes what the leader of `epoch` has evicted from an offline replica that ends at `log_end`. It keeps its part of the offsets
+    /// that an election may need of it, which begin at the leader's local start.
     pub async fn evict_while_offline(
         &self,
         epoch: LeaderEpoch,
-        committed: Range<Offset>,
+        needed: Range<Offset>,
         log_end: Offset,
     ) -> Result<(), Unusable> {
-        let start = committed.start;
+        let start = needed.start;
         let Some(tier) = self.tier() else { return Ok(()) };
         // ORDER: the epoch, which is read first, shows that the record with the last unclean election is applied (rule F3).
         if start == Offset::ZERO || self.role().epoch() != epoch || self.missed_election().is_some() {
             return Ok(());
         }
 
-        if start < committed.end.min(log_end) || self.log.high_watermark() == log_end {
+        let frees_all = log_end <= start.min(self.log.high_watermark());
+        if start < needed.end.min(log_end) || frees_all {
             let reason = RemovalReason::LeaderStart { epoch, start };
             return self
                 .while_offline(epoch, log_end, || self.log.raise_log_start(start, reason).map(Ok))
                 .await;
         }
 
-        // The records after its high watermark would keep their whole segment.
+        // Its last records would keep their whole segment.
         let snapshot = tier.producer_snapshot(start).await;
         self.while_offline(epoch, log_end, || {
             self.log.restart_at(start, RemovalReason::FullFollower { start })

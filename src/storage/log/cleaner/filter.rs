@@ -4,6 +4,8 @@
 
 use std::collections::HashMap;
 
+use bytes::Bytes;
+
 use super::offset_map::OffsetMap;
 use super::transactions::CleanedTransactions;
 use crate::protocol::codec::varint;
@@ -134,6 +136,21 @@ impl Filter<'_> {
             None => header.is_control() && header.producer_epoch == last.epoch,
         })
     }
+}
+
+/// The batch without its records before `start`, which DeleteRecords has left in the log.
+pub fn records_from(header: BatchHeader, bytes: Bytes, start: i64) -> Result<(BatchHeader, Bytes), String> {
+    if start <= header.base_offset {
+        return Ok((header, bytes));
+    }
+
+    let plain = records::plain(&header, &bytes)?;
+    let all = records::walk(&plain, header.record_count).map_while(Result::ok);
+    let kept = all.filter(|record| header.base_offset + i64::from(record.offset_delta) >= start);
+    Ok(match rebuild(&header, kept, None)? {
+        BatchRetention::Part(header, bytes) => (*header, bytes.into()),
+        BatchRetention::Whole | BatchRetention::Nothing => (header, bytes.clone()),
+    })
 }
 
 /// Encodes the batch without records (`DefaultRecordBatch.writeEmptyHeader`).

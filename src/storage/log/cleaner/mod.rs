@@ -19,7 +19,7 @@
 //! Read first: `run`, then `filter`, then `recovery::swap` of the log, which replaces the segments (rule S11).
 
 mod choose;
-mod filter;
+pub(super) mod filter;
 mod offset_map;
 mod run;
 mod source;

@@ -22,13 +22,38 @@ impl Writer {
         let mut partitions = self.led_partitions();
         let large: Vec<_> =
             partitions.extract_if(.., |partition| partition.log().size_bytes() > max_bytes).collect();
-        self.cx.health.set_warning(WarningKind::RemoteBackupIncomplete, too_large(&large, max_bytes));
+        let mut warning = too_large(&large, max_bytes);
 
         let mut written_bytes = 0;
         for partition in partitions {
-            written_bytes += self.write_log(image, &partition).await?;
+            if self.is_behind_backup(image, &partition).await? {
+                warning = warning.or_else(|| Some((1, behind_backup(&partition))));
+            } else {
+                written_bytes += self.write_log(image, &partition).await?;
+            }
         }
+
+        self.cx.health.set_warning(WarningKind::RemoteBackupIncomplete, warning);
         Ok(written_bytes)
+    }
+
+    /// Whether the log has lost records that its backup has. Each leader asks the store once.
+    async fn is_behind_backup(&mut self, image: &ClusterImage, partition: &Partition) -> TierResult<bool> {
+        let Some((epoch, _)) = partition.stable_end() else { return Ok(false) };
+        if image.is_store_read_only() {
+            return Ok(false);
+        }
+
+        let folder = backup::log_folder(&image.cluster_id, partition.topic_id(), partition.name().partition);
+        let backup_end = match self.written.found_ends.get(&folder) {
+            Some((found_in, end)) if *found_in == epoch => *end,
+            _ => LogBackup::newest(&self.storage.store, &folder, &mut Vec::new())
+                .await?
+                .unwrap_or_default()
+                .end(),
+        };
+        self.written.found_ends.insert(folder, (epoch, backup_end));
+        Ok(partition.log().log_end_offset() < backup_end)
     }
 
     fn led_partitions(&self) -> Vec<Arc<Partition>> {
@@ -95,4 +120,12 @@ fn too_large(partitions: &[Arc<Partition>], max_bytes: u64) -> Option<(usize, St
         partitions.first()?.name()
     );
     Some((partitions.len(), text))
+}
+
+fn behind_backup(partition: &Partition) -> String {
+    format!(
+        "{} has lost records that its backup in the bucket has, and replaces that backup when it is as long again: stop its producers and the \
+         brokers, and run ketcd meta restore URL --replace --take-over, which appends the rest",
+        partition.name()
+    )
 }

@@ -21,7 +21,7 @@ use crate::metadata::image::ClusterImage;
 use crate::metadata::keys::{Position, UNFINISHED};
 use crate::tier::backup::{self, Version};
 use crate::tier::{Failure, RemoteStorage, TierResult};
-use crate::types::LeaderEpoch;
+use crate::types::{LeaderEpoch, Offset};
 
 /// Pause between two looks for changes, and after a failure.
 const PACE: Duration = Duration::from_secs(1);
@@ -82,6 +82,8 @@ struct Written {
     unwritten: Option<Position>,
     /// By the folder of a partition.
     partitions: BTreeMap<String, PartitionState>,
+    /// For the folder of a log, the end of the backup that the leader of this epoch has found there.
+    found_ends: BTreeMap<String, (LeaderEpoch, Offset)>,
 }
 
 /// A partition needs a new backup when this changes.

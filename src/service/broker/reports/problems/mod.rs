@@ -182,8 +182,8 @@ fn stray_logs(strays: &[Stray]) -> Option<Problem> {
     let text = format!(
         "{} logs with {bytes} bytes have no topic in etcd or have lost an election, the first is {}: they are kept and not served; \
          ketcd topic strays lists them, and shows how to adopt or delete them; after a restore, their names are not auto-created until then, \
-         and `ketcd meta restore FILE --replace` with the \
-         ketcd-metadata.REVISION that it has left in the first log directory brings them back with their settings, and undoes that restore",
+         and if it has left a ketcd-metadata.REVISION in the first log directory, `ketcd meta restore FILE --replace` with that \
+         brings them back with their settings, and undoes that restore",
         strays.len(),
         first.directory.display()
     );

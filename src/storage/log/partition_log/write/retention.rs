@@ -87,6 +87,11 @@ impl Log {
         Ok(())
     }
 
+    /// Whether the first segment has records before the log start offset.
+    pub fn begins_inside_segment(&self) -> bool {
+        self.segments().is_some_and(|all| first_offset(&all) < self.log_start_offset())
+    }
+
     fn begins_in_active_segment(&self) -> bool {
         let segments = self.segments_ref();
         let active = segments.as_ref().and_then(|all| all.last());
