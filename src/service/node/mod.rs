@@ -46,6 +46,8 @@ const STOP_GRACE: Duration = Duration::from_secs(5);
 const LEAVE_LIMIT: Duration = Duration::from_secs(5);
 /// Time limit of the first reconcile.
 const FIRST_RECONCILE: Duration = Duration::from_secs(60);
+/// Time limit of the wait for a controller at the start.
+const FIRST_CONTROLLER: Duration = Duration::from_secs(1);
 /// `node.id` of a broker with embedded metadata, which is a cluster of one.
 const LONE_NODE_ID: BrokerId = BrokerId(0);
 /// Stray logs that the log line at the start lists by name; the count includes all.
@@ -129,6 +131,7 @@ impl Node {
             );
             task::spawn_tracked(&tasks, security.tokens.clone().follow(Arc::clone(&broker.cx), stop.clone()));
             warn_of_strays(&broker);
+            wait_for_controller(&broker.cx).await;
             let bound = bound.with_connection_limits(broker.auth.connection_limits.subscribe());
             let server = Arc::new(bound.serve(Arc::new(BrokerService::new(Arc::clone(&broker))))?);
             health.serves(&broker, &server);
@@ -268,6 +271,16 @@ fn start_tasks(broker: &Arc<Broker>, tasks: &TaskTracker, stop: &CancellationTok
     }
     let directory = state_dir(broker.broker_config());
     task::spawn_tracked(tasks, backup::run(Arc::clone(&broker.cx), directory, stop.clone()));
+}
+
+/// If its first responses name no controller, the admin client of librdkafka does not ask again before its timeout.
+async fn wait_for_controller(cx: &BrokerContext) {
+    let mut images = cx.metadata.images();
+    let elected =
+        async { images.wait_for(|image| image.controller.is_some()).await.map(|image| image.revision) };
+    if let Ok(Ok(revision)) = tokio::time::timeout(FIRST_CONTROLLER, elected).await {
+        let _ = cx.wait_until_applied(revision, FIRST_CONTROLLER).await;
+    }
 }
 
 /// Keeps the other log directories working when threads that they also depend on are blocked on a disk that hangs.

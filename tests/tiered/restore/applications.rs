@@ -196,6 +196,7 @@ fn deleted_records_of_the_first_batch_do_not_come_back() {
         until_announced(tiered, &["t-0: its backup, up to offset 3"]);
 
         lose_and_restore(tiered).await;
+        partition.until_offset(END, 4).await;
         assert_eq!(tiered.consume("t"), [2, 3]);
     });
 }

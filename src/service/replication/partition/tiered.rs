@@ -145,7 +145,9 @@ impl Partition {
             ActiveRole::Starting(Start { waits_for: Some(leader), .. }) if !leader.has_resigned() => {
                 Some(BUCKET_WAIT.saturating_sub(leader.age()))
             }
-            ActiveRole::Starting(Start { restores: Some(_), .. }) => Some(Duration::ZERO),
+            ActiveRole::Starting(Start { restores: Some(restore), .. }) => {
+                Some(if restore.failure().is_some() { Duration::ZERO } else { BUCKET_WAIT })
+            }
             _ => None,
         }
     }
