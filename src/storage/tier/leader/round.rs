@@ -285,7 +285,8 @@ impl Rounds<'_> {
         };
         leader.status.lock().oldest_uncopied_ms = oldest_ms;
 
-        let now = leader.storage.clock.earliest_ms();
+        // The earliest time jumps forward when the brokers' clocks are compared, which would make these records look old.
+        let now = leader.storage.clock.latest_ms();
         let arrived_ms = match oldest_ms {
             // Only timestamps tell how long records have waited under earlier leaders, which have kept the limit.
             Some(oldest_ms) if self.compared.is_none() && leader.is_inherited(uncopied.start) => {
