@@ -128,7 +128,8 @@ fn retention_by_time_deletes_the_old_pieces() {
 
 #[test]
 fn followers_whose_disks_filled_during_an_outage_evict_and_get_in_sync() {
-    let disk = match harness::disk::MemoryDisk::mount("40m") {
+    // Beside the local retention and the reserve, a disk that was full needs an eighth of its space free.
+    let disk = match harness::disk::MemoryDisk::mount("56m") {
         Ok(disk) => disk,
         Err(why) => return harness::skip(&why),
     };
@@ -141,14 +142,14 @@ fn followers_whose_disks_filled_during_an_outage_evict_and_get_in_sync() {
             let settings = [("internal.segment.bytes", "2500000"), ("local.retention.bytes", local_bytes)];
             let partition = tiered.create_named(topic, &[1, 2], &settings).await;
             tiered.bucket.refuse();
-            for _ in 0..45 {
+            for _ in 0..51 {
                 partition.append(&harness::client::batch(&[&"x".repeat(1_000_000)])).await;
             }
 
             tiered.bucket.heal();
             tiered.cluster.until_in_sync(topic).await;
             partition.configure(&[("local.retention.bytes", "1")]).await;
-            partition.until_local_start(44).await;
+            partition.until_local_start(50).await;
         }
     });
 }
