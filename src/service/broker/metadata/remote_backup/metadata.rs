@@ -33,6 +33,11 @@ impl Writer {
             return Ok(());
         }
 
+        // When a whole cluster stops, no other broker may get this entry. Their copies would then count as older than the bucket.
+        if image.brokers.get(&self.cx.id()).is_some_and(|me| me.stopping) {
+            return Ok(());
+        }
+
         // ORDER: the entry would hide that the metadata is outdated, also that of a machine that was resumed from a snapshot.
         self.storage.store.is_current.store(false, Ordering::Relaxed);
         self.storage.store.check().await?;
