@@ -75,6 +75,28 @@ fn apply_that_is_refused_changes_nothing_of_the_topic() {
 }
 
 #[test]
+fn apply_without_permissions_on_the_cluster_leaves_the_retention_of_the_topic() {
+    let authorizer = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    run(2, &[authorizer, "allow.everyone.if.no.acl.found=true"], async |tiered| {
+        tiered.command("topic create t -p 1 -r 1 -c retention.ms=365d").ok();
+        tiered
+            .command("acl add --user * --cluster --operation describe,describe-configs,cluster-action")
+            .ok();
+
+        for rest in [
+            "{partitions: 2, replicas: 2, config: {}}",
+            "{config: {}}\n---\nkind: ClusterSettings\nspec: {config: {log.retention.ms: 365d}}",
+        ] {
+            let file = format!("kind: KafkaTopic\nmetadata: {{name: t}}\nspec: {rest}");
+            let applied = tiered.cluster.brokers[&1].run_with(&["apply", "-f", "-"], &file);
+            assert!(applied.code == 1 && applied.stderr.contains("held back"), "{applied:?}");
+        }
+        assert!(tiered.command("config describe --topic t -o json").ok().contains("31536000000"));
+        assert_eq!(tiered.cluster.view("t").await.partitions.len(), 1);
+    });
+}
+
+#[test]
 fn health_stays_good_while_a_rolling_restart_adds_the_bucket() {
     harness::block_on(async {
         let cluster = Cluster::start(Options { brokers: 2, ..Options::default() }).await;

@@ -1,4 +1,4 @@
-//! Executes a plan, or lets the cluster validate it. A change that fails gets its error, and holds back the others of its topic.
+//! Executes a plan, or lets the cluster validate it. A change that fails gets its error, and holds back those that need it.
 //! The rest continue.
 
 use std::time::Duration;
@@ -7,8 +7,9 @@ use futures_util::future::BoxFuture;
 
 use super::current::Current;
 use super::owners::{Edits, Owners, stored};
-use super::plan::{Change, Plan, Step, hold_back_if_refused};
+use super::plan::{Change, Plan, Step, alter_same_topic, hold_back_dependents};
 use crate::client::BrokerConn;
+use crate::client::admin::configs::Resource;
 use crate::client::admin::{AdminError, acls, configs, quotas, replicas, topics, users};
 use crate::protocol::error::ErrorCode;
 use crate::types::ids::encode_uuid;
@@ -30,7 +31,10 @@ pub async fn apply_plan(
     let mut not_stored = None;
     let mut lost =
         validate_topics(peer, plan, present).await.err().map(|error| format!("not tried, after: {error}"));
-    for changes in requests(&mut plan.changes) {
+    let mut sent = 0;
+    loop {
+        let Some(changes) = requests(plan.changes.split_at_mut(sent).1).next() else { break };
+        let errors_before = errors(changes);
         let ids = match &lost {
             // Each request would wait for its time limit.
             Some(why) => Err(why.clone()),
@@ -58,20 +62,32 @@ pub async fn apply_plan(
             }
         }
         changes.iter().for_each(&mut done);
+
+        sent += changes.len();
+        if lost.is_none() && errors(changes) > errors_before {
+            hold_back_dependents(&mut plan.changes, sent);
+        }
     }
     if let Some(error) = not_stored.filter(|_| !edits.is_empty()) {
         plan.notes.push(format!("--prune will not know of all these changes: {error}"));
     }
 }
 
-/// Tries the changes of the topics that need several requests, so that a refusal comes before the first change.
+fn errors(changes: &[Change]) -> usize {
+    changes.iter().filter(|change| change.error.is_some()).count()
+}
+
+/// Tries the changes of the topics that need several requests or come with new defaults, so that a refusal comes before the first change.
 async fn validate_topics(
     peer: &mut BrokerConn,
     plan: &mut Plan,
     present: &Current,
 ) -> Result<(), AdminError> {
+    let changes_defaults =
+        plan.changes.iter().any(|change| matches!(change.step, Step::Config(Resource::AllBrokers, _)));
     for of_topic in plan.changes.chunk_by_mut(alter_same_topic) {
-        if requests(of_topic).count() < 2 {
+        let comes_with_defaults = changes_defaults && of_topic.iter().any(Change::is_of_topic_config);
+        if requests(of_topic).count() < 2 && !comes_with_defaults {
             continue;
         }
 
@@ -81,13 +97,9 @@ async fn validate_topics(
                 validated => validated?,
             }
         }
-        hold_back_if_refused(of_topic);
     }
+    hold_back_dependents(&mut plan.changes, 0);
     Ok(())
-}
-
-fn alter_same_topic(one: &Change, next: &Change) -> bool {
-    one.altered_topic().is_some() && one.altered_topic() == next.altered_topic()
 }
 
 fn refuse(changes: &mut [Change], error: &AdminError) {
@@ -108,7 +120,7 @@ pub async fn validate(peer: &mut BrokerConn, plan: &mut Plan, present: &Current)
             validated => validated?,
         }
     }
-    plan.changes.chunk_by_mut(alter_same_topic).for_each(hold_back_if_refused);
+    hold_back_dependents(&mut plan.changes, 0);
 
     if untried > 0 {
         plan.notes.push(format!("{untried} of the changes were not tried: this user may not make them"));
@@ -133,7 +145,7 @@ async fn validate_request(
             let topic = present.topics.get(&topic);
             first.error =
                 topic.and_then(|it| replicas::place(&it.replicas, &present.brokers, Some(replicas)).err());
-            Ok(())
+            if first.error.is_some() { Ok(()) } else { topics::check_may_reassign(peer).await }
         }
         Step::Config(resource, _) => configs::validate(peer, &resource, config_values(changes)).await,
         Step::Quota(entity, name, value) => quotas::alter(peer, &entity, &[(&name, value)], true).await,

@@ -12,6 +12,7 @@ use super::current::{Current, CurrentTopic, is_reassignment_key};
 use super::owners::Owners;
 use super::{Desired, DesiredTopic, remarks, subject};
 use crate::client::admin::configs::Resource;
+use crate::config::registry;
 use crate::metadata::tiers;
 use crate::security::Secret;
 use crate::security::authorizer::{Acl, Permission};
@@ -106,6 +107,20 @@ impl Change {
         }
     }
 
+    /// Whether it must not be made without `other`. If a setting moves between a topic and the brokers' default, half of that would give the
+    /// topic a value that nobody has chosen for it, such as a short retention.
+    fn needs(&self, other: &Self) -> bool {
+        alter_same_topic(self, other)
+            || (self.action == Action::Remove && other.changes_default_of(self))
+            || (other.action == Action::Add && self.changes_default_of(other))
+    }
+
+    fn changes_default_of(&self, other: &Self) -> bool {
+        let Step::Config(Resource::AllBrokers, default) = &self.step else { return false };
+        let Step::Config(Resource::Topic(_), own) = &other.step else { return false };
+        registry::topic_synonym_of(default).is_some_and(|key| key.name == own)
+    }
+
     /// The [`Change::key`] of the creation of the topic that it alters.
     pub fn key_of_creation(&self) -> Option<String> {
         self.altered_topic().map(subject::topic)
@@ -123,12 +138,37 @@ impl Change {
 }
 
 /// If one of these changes of a topic has an error, the others get one too. A file that is wrong in one place may be outdated as a whole.
-pub(super) fn hold_back_if_refused(changes: &mut [Change]) {
+fn hold_back_if_refused(changes: &mut [Change]) {
     let Some(refused) = changes.iter().find(|change| change.error.is_some()) else { return };
-    let why = format!("held back, because another change is refused ({})", refused.subject);
-    for change in changes {
-        change.error.get_or_insert_with(|| why.clone());
+    let subject = refused.subject.clone();
+    hold_back(changes, &subject);
+}
+
+/// Holds back the changes from `first` on that need one with an error.
+pub(super) fn hold_back_dependents(changes: &mut [Change], first: usize) {
+    let mut refused: Vec<Change> = changes.iter().filter(|change| change.error.is_some()).cloned().collect();
+    for together in changes.split_at_mut(first).1.chunk_by_mut(alter_same_topic) {
+        if together.iter().all(|change| change.error.is_some()) {
+            continue;
+        }
+
+        if let Some(needed) = refused.iter().find(|other| together.iter().any(|change| change.needs(other))) {
+            hold_back(together, &needed.subject);
+            refused.extend_from_slice(together);
+        }
     }
+}
+
+fn hold_back(changes: &mut [Change], refused: &str) {
+    for change in changes {
+        change
+            .error
+            .get_or_insert_with(|| format!("held back, because another change is refused ({refused})"));
+    }
+}
+
+pub(super) fn alter_same_topic(one: &Change, next: &Change) -> bool {
+    one.altered_topic().is_some() && one.altered_topic() == next.altered_topic()
 }
 
 impl fmt::Display for Change {
@@ -170,6 +210,7 @@ impl Plan {
                     let earlier = plan.changes.len();
                     plan.alter_topic(name, topic, existing);
                     hold_back_if_refused(plan.changes.split_at_mut(earlier).1);
+                    plan.put_before_defaults_that_need_them(earlier);
                 }
                 None => plan.create_topic(name, topic),
             }
@@ -183,9 +224,24 @@ impl Plan {
         if let Some((owner, owners)) = pruned_for {
             plan.prune(wanted, present, owner, owners);
         }
+        hold_back_dependents(&mut plan.changes, 0);
         plan.notes.extend(remarks::kept_by_users(&plan, wanted, present));
         plan.warnings = remarks::without_spare_replicas(wanted, present);
         plan
+    }
+
+    /// Moves the changes of a topic, which begin at `first`, so that it has its own value before the default changes.
+    fn put_before_defaults_that_need_them(&mut self, first: usize) {
+        let (earlier, of_topic) = self.changes.split_at(first);
+        let mut defaults =
+            earlier.iter().filter(|change| matches!(change.step, Step::Config(Resource::AllBrokers, _)));
+        let is_needed = defaults.clone().any(|default| of_topic.iter().any(|change| default.needs(change)));
+        let needs_one = defaults.any(|default| of_topic.iter().any(|change| change.needs(default)));
+
+        if is_needed && !needs_one {
+            let count = of_topic.len();
+            self.changes.rotate_right(count);
+        }
     }
 
     /// Takes out the removal of deny ACLs that another owner lists: a user's complete `acls` must not open what that one has closed.

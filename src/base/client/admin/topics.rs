@@ -109,6 +109,13 @@ pub async fn reassign(
     Ok(errors.collect())
 }
 
+/// Fails if the user may not move replicas. The request has no `validate_only`, so this sends an empty one.
+pub async fn check_may_reassign(peer: &mut BrokerConn) -> Result<(), AdminError> {
+    let request = AlterPartitionReassignmentsRequest::default().with_timeout_ms(peer.timeout_ms());
+    let response = peer.call(&request).await?;
+    peer.check("replicas cannot be moved", response.error_code, &response.error_message)
+}
+
 /// The reassignments in progress: of these partitions of one topic, or of all topics.
 pub async fn reassignments(
     peer: &mut BrokerConn,

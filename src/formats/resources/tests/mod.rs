@@ -295,3 +295,19 @@ fn mounted_config_map_is_read_once_with_the_passwords_beside_it() {
     files.add_path(folder.path());
     assert_eq!((files.errors, &files.wanted.users["alice"]), (vec![], &Some("secret".into())));
 }
+
+#[test]
+fn setting_that_moves_between_a_topic_and_the_default_is_set_first_and_never_moves_by_half() {
+    let default = |time| format!("kind: ClusterSettings\nspec: {{config: {{log.retention.ms: {time}}}}}");
+    let in_topic = topic("t", "config: {retention.ms: 365d}") + &default("1d");
+    let in_default = topic("t", "config: {}") + &default("365d");
+
+    for (before, after) in [(&in_topic, &in_default), (&in_default, &in_topic)] {
+        let mut changes = plan(after, &cluster(before)).changes;
+        assert_eq!(changes[0].new.as_deref(), Some("31536000000"));
+
+        changes[0].error = Some("refused".into());
+        super::plan::hold_back_dependents(&mut changes, 1);
+        assert!(changes[1].error.as_ref().unwrap().contains("held back"));
+    }
+}
