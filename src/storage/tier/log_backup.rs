@@ -118,7 +118,7 @@ const fn without_producer(header: BatchHeader) -> BatchHeader {
     }
 }
 
-/// A backup that a leader appends to its log before it serves: after a restore, or after the loss of all replicas.
+/// A backup that a leader appends to its log before it serves: after a restore, or after an election that may have lost records.
 pub struct LogRestore {
     storage: Arc<RemoteStorage>,
     folder: String,
@@ -130,6 +130,11 @@ pub struct LogRestore {
 impl LogRestore {
     pub fn new(storage: Arc<RemoteStorage>, folder: String, end: Offset) -> Arc<Self> {
         Arc::new(Self { storage, folder, end, failure: Mutex::default() })
+    }
+
+    /// Whether another cluster goes on writing the backup.
+    pub fn is_rehearsal(&self) -> bool {
+        self.storage.store.is_read_only()
     }
 
     pub fn failure(&self) -> Option<Failure> {

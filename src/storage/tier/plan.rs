@@ -29,6 +29,12 @@ pub struct Arrivals {
 }
 
 impl Arrivals {
+    /// Only timestamps tell how long records have waited under earlier leaders, which have kept the limit. One in the future tells nothing.
+    pub fn of_inherited(timestamp: Millis, now: Millis, lag_max: Duration) -> Millis {
+        let earliest = now.saturating_sub(Millis::try_from(lag_max.as_millis()).unwrap_or(Millis::MAX));
+        if (earliest..=now).contains(&timestamp) { timestamp } else { earliest }
+    }
+
     /// The `uncopied` segments begin at `start`. Records after those of the last update have arrived `now`.
     pub fn update(&mut self, mut start: Offset, uncopied: &[SegmentSummary], now: Millis) {
         let earlier = std::mem::take(&mut self.first_seen_ms);

@@ -138,3 +138,9 @@ async fn more_readers_than_the_cache_holds_all_get_their_blocks_within_its_budge
     });
     futures_util::future::join_all(readers).await;
 }
+
+#[test]
+fn inherited_record_with_an_impossible_timestamp_has_waited_for_the_limit() {
+    let arrival = |timestamp| super::plan::Arrivals::of_inherited(timestamp, 9_000, Duration::from_secs(2));
+    assert_eq!([1, 8_000, 9_001].map(arrival), [7_000, 8_000, 7_000]);
+}

@@ -162,19 +162,57 @@ fn log_that_was_lost_with_its_disk_gets_its_backup_without_a_restore() {
     });
 }
 
+/// Afterwards no broker runs. Broker 1 has the first of two records, and the backup has both.
+async fn lose_second_schema(tiered: &mut Tiered) -> Partition {
+    let schemas = create_schemas(tiered).await;
+    schemas.configure(&[("unclean.leader.election.enable", "true")]).await;
+    write_keyed(&schemas, 0, 0).await;
+    tiered.cluster.stop(1);
+    write_keyed(&schemas, 1, 1).await;
+    until_announced(tiered, &["_schemas-0: its backup, up to offset 1"]);
+
+    tiered.cluster.stop(2);
+    std::fs::remove_dir_all(tiered.cluster.data_of(2)).unwrap();
+    schemas
+}
+
+#[test]
+fn log_that_has_lost_its_end_gets_it_from_its_backup_before_it_serves() {
+    run(2, &[], async |tiered| {
+        let schemas = lose_second_schema(tiered).await;
+        tiered.cluster.restart(1).await;
+
+        write_keyed(&schemas, 2, 2).await;
+        schemas.assert_has(0..3).await;
+    });
+}
+
+#[test]
+fn pause_after_a_large_backup_does_not_hold_back_another_partition() {
+    run(1, &["remote.storage.backup.topics=t,_schemas"], async |tiered| {
+        let large = tiered
+            .create(&[1], &[("remote.storage.enable", "false"), ("internal.segment.bytes", "20000000")])
+            .await;
+        tiered.bucket.refuse();
+        for _ in 0..15 {
+            large.append(&harness::client::batch(&[&"x".repeat(1_000_000)])).await;
+        }
+        tiered.bucket.heal();
+        until_announced(tiered, &["t-0: its backup, up to offset 14"]);
+
+        write_keyed(&create_schemas(tiered).await, 0, 0).await;
+        until_announced(tiered, &["_schemas-0: its backup, up to offset 0"]);
+    });
+}
+
 #[test]
 fn log_that_has_lost_its_end_does_not_replace_its_backup() {
     run(2, &[], async |tiered| {
-        let schemas = create_schemas(tiered).await;
-        write_keyed(&schemas, 0, 0).await;
-        tiered.cluster.stop(1);
-        write_keyed(&schemas, 1, 1).await;
-        until_announced(tiered, &["_schemas-0: its backup, up to offset 1"]);
-
-        tiered.cluster.stop(2);
-        std::fs::remove_dir_all(tiered.cluster.data_of(2)).unwrap();
+        let schemas = lose_second_schema(tiered).await;
+        tiered.bucket.refuse();
         tiered.cluster.restart(1).await;
-        tiered.command("config set --topic _schemas unclean.leader.election.enable=true").ok();
+        schemas.until_offset(END, 1).await;
+        tiered.bucket.heal();
         tiered.until_warning("remote_backup_incomplete");
 
         tiered.cluster.stop(1);

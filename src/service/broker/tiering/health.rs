@@ -119,12 +119,14 @@ fn not_restored(cx: &BrokerContext, image: &ClusterImage) -> Found {
 
     let (first, error) = failed.next()?;
     let count = failed.count() + 1;
-    let text = format!(
-        "{count} partitions are not served until they have their backup, the first is {} ({error}): {}; to go on without its \
-         records, delete the topic and create it again",
+    let mut text = format!(
+        "{count} partitions are not served until they have their backup, the first is {} ({error}): {}",
         first.name(),
         error.repair()
     );
+    if matches!(error, TierError::Missing(_)) {
+        text += "; to go on without its records, delete the topic and create it again";
+    }
     Some((count, text))
 }
 

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use ketcd_base::info;
 
@@ -10,6 +11,9 @@ use super::{Applied, Partition, Role};
 use crate::log::{AppendError, Unusable};
 use crate::tier::log_backup::{LogBackup, LogRestore};
 use crate::types::{LeaderEpoch, MaybeFuture, Offset};
+
+/// A log with records is mostly complete, so it waits only this long for a store that is away. If it was not, health warns later.
+const COMPARISON_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Partition {
     /// The epoch and the last stable offset of a leader that knows all committed records.
@@ -34,28 +38,40 @@ impl Partition {
         self.log_restore().filter(|restore| restore.end > Offset::ZERO || self.may_be_behind_bucket(applied))
     }
 
-    /// Appends what the log lacks of the backup. No client has appended since the restore, so a new leader continues where the last one
-    /// has stopped.
+    /// Appends what the log lacks of the backup, before clients use those offsets again. A new leader continues where the last one has
+    /// stopped.
     pub(super) async fn append_backup(
         self: Arc<Self>,
         restore: Arc<LogRestore>,
         start: Weak<RoleTransition>,
     ) -> Result<(), Unusable> {
         self.log.settled().await?;
-        // Without a restore, a log with records may have other ones than the backup.
-        let log_end = self.log.log_end_offset();
-        if log_end >= restore.end && log_end > Offset::ZERO {
-            return Ok(());
-        }
 
-        while self.is_starting(&start) {
-            let Some(backup) = restore.download().await else { continue };
-            return self.append_before_role(&backup, &start).await.map_err(|error| match error {
-                AppendError::Unusable(unusable) => unusable,
-                other => Unusable::Io(Arc::new(io::Error::other(other.to_string()))),
-            });
+        let log_end = self.log.log_end_offset();
+        let download = self.download(&restore, &start);
+        let backup = if log_end < restore.end || log_end == Offset::ZERO {
+            download.await
+        } else if restore.is_rehearsal() {
+            None
+        } else {
+            tokio::time::timeout(COMPARISON_TIMEOUT, download).await.ok().flatten()
+        };
+
+        let Some(backup) = backup.filter(|backup| backup.end() > log_end) else { return Ok(()) };
+        self.append_before_role(&backup, &start).await.map_err(|error| match error {
+            AppendError::Unusable(unusable) => unusable,
+            other => Unusable::Io(Arc::new(io::Error::other(other.to_string()))),
+        })
+    }
+
+    /// Tries until the role ends.
+    async fn download(&self, restore: &Arc<LogRestore>, start: &Weak<RoleTransition>) -> Option<LogBackup> {
+        while self.is_starting(start) {
+            if let Some(backup) = restore.download().await {
+                return Some(backup);
+            }
         }
-        Ok(())
+        None
     }
 
     fn is_starting(&self, start: &Weak<RoleTransition>) -> bool {
@@ -69,7 +85,7 @@ impl Partition {
         start: &Weak<RoleTransition>,
     ) -> MaybeFuture<Result<(), AppendError>> {
         let assigned = self.assigned.read();
-        if !self.is_starting(start) || backup.end() == Offset::ZERO {
+        if !self.is_starting(start) {
             return MaybeFuture::Ready(Ok(()));
         }
 

@@ -89,10 +89,11 @@ impl Lifecycle {
             if rule.is_harmful() && FOLDERS.map(path_of).into_iter().any(overlaps) {
                 lifecycle.harmful_rules.push(rule.id.clone());
             }
-            if rule.noncurrent_version_expiration.is_some() && path_of("topics/").starts_with(chosen) {
-                lifecycle.expires_old_versions = true;
-            }
         }
+
+        let is_covered =
+            |folder: String| configuration.rule.iter().any(|rule| rule.expires_old_versions_in(&folder));
+        lifecycle.expires_old_versions = ["backup/", "topics/"].map(path_of).into_iter().all(is_covered);
         Ok(lifecycle)
     }
 }
@@ -114,7 +115,7 @@ struct Rule {
     filter: Filter,
     expiration: Action,
     transition: Vec<Action>,
-    noncurrent_version_expiration: Option<IgnoredAny>,
+    noncurrent_version_expiration: Option<Action>,
 }
 
 #[derive(Default, Deserialize)]
@@ -122,6 +123,8 @@ struct Rule {
 struct Filter {
     prefix: String,
     tag: Vec<IgnoredAny>,
+    object_size_greater_than: u64,
+    object_size_less_than: u64,
     and: Option<Box<Self>>,
 }
 
@@ -131,12 +134,30 @@ struct Action {
     days: u64,
     date: String,
     storage_class: String,
+    newer_noncurrent_versions: u64,
 }
 
 impl Rule {
+    fn filter(&self) -> &Filter {
+        self.filter.and.as_deref().unwrap_or(&self.filter)
+    }
+
+    /// No name is written twice, so a rule that keeps some versions of each object keeps all.
+    fn expires_old_versions_in(&self, folder: &str) -> bool {
+        let keeps_none = self
+            .noncurrent_version_expiration
+            .as_ref()
+            .is_some_and(|expiry| expiry.newer_noncurrent_versions == 0);
+        let chooses_all_sizes =
+            self.filter().object_size_greater_than == 0 && self.filter().object_size_less_than == 0;
+        keeps_none
+            && chooses_all_sizes
+            && self.chosen_prefix().is_some_and(|chosen| folder.starts_with(chosen))
+    }
+
     /// `None` if the rule is disabled, or only for objects with tags, which brokers do not set.
     fn chosen_prefix(&self) -> Option<&str> {
-        let filter = self.filter.and.as_deref().unwrap_or(&self.filter);
+        let filter = self.filter();
         if self.status != "Enabled" || !filter.tag.is_empty() {
             return None;
         }
@@ -156,10 +177,27 @@ mod tests {
 
     const EXPIRY: &str = "<Expiration><Days>30</Days></Expiration>";
 
-    fn is_harmful(filter: &str, action: &str) -> bool {
+    fn lifecycle(filter: &str, action: &str) -> Lifecycle {
         let rule = format!("<Rule><ID>r</ID><Status>Enabled</Status>{filter}{action}</Rule>");
         let xml = format!("<LifecycleConfiguration>{rule}</LifecycleConfiguration>");
-        Lifecycle::of_rules(xml.as_bytes(), "prod").unwrap().harmful_rules == ["r"]
+        Lifecycle::of_rules(xml.as_bytes(), "prod").unwrap()
+    }
+
+    fn is_harmful(filter: &str, action: &str) -> bool {
+        lifecycle(filter, action).harmful_rules == ["r"]
+    }
+
+    #[test]
+    fn rule_that_leaves_some_old_versions_does_not_count() {
+        let expires = |filter, kept| {
+            let days = "<NoncurrentDays>1</NoncurrentDays>";
+            let action = format!("<NoncurrentVersionExpiration>{days}{kept}</NoncurrentVersionExpiration>");
+            lifecycle(filter, &action).expires_old_versions
+        };
+        assert!(expires("<Prefix>prod/</Prefix>", ""));
+        assert!(!expires("<Prefix>prod/topics/</Prefix>", ""));
+        assert!(!expires("<Filter><ObjectSizeLessThan>9</ObjectSizeLessThan></Filter>", ""));
+        assert!(!expires("", "<NewerNoncurrentVersions>3</NewerNoncurrentVersions>"));
     }
 
     #[test]

@@ -14,9 +14,10 @@ use crate::tier::error::{TierError, TierResult};
 use crate::tier::fence::{Fence, newest_manifest};
 use crate::tier::manifest::Manifest;
 use crate::tier::piece_writer::PieceWriter;
+use crate::tier::plan::Arrivals;
 use crate::tier::plan::{Comparison, Local, Planner};
 use crate::tier::store::Bucket as _;
-use crate::types::{Millis, Offset};
+use crate::types::Offset;
 
 /// The pause after a failure is as long as the failure has lasted, within these limits.
 const RETRY_MIN: Duration = Duration::from_millis(50);
@@ -288,10 +289,8 @@ impl Rounds<'_> {
         // The earliest time jumps forward when the brokers' clocks are compared, which would make these records look old.
         let now = leader.storage.clock.latest_ms();
         let arrived_ms = match oldest_ms {
-            // Only timestamps tell how long records have waited under earlier leaders, which have kept the limit.
             Some(oldest_ms) if self.compared.is_none() && leader.is_inherited(uncopied.start) => {
-                let lag_max_ms = Millis::try_from(leader.copy_lag_max().as_millis()).unwrap_or(Millis::MAX);
-                oldest_ms.clamp(now.saturating_sub(lag_max_ms), now)
+                Arrivals::of_inherited(oldest_ms, now, leader.copy_lag_max())
             }
             _ => now,
         };

@@ -110,7 +110,7 @@ async fn try_calls(report: &mut Report, probe: &Probe, cluster: Option<&mut Clus
 
 fn check_lifecycle(report: &mut Report, lifecycle: &Lifecycle) {
     if lifecycle.is_versioned && !lifecycle.expires_old_versions {
-        let detail = "the bucket has versioning, so deleted records are kept and paid for, unless a lifecycle rule expires noncurrent versions";
+        let detail = "the bucket has versioning, so deleted records are kept and paid for, unless a lifecycle rule expires noncurrent versions, all of them";
         report.warn("store versioning", detail.to_owned());
     }
 

@@ -4,18 +4,18 @@ use std::sync::Arc;
 
 use ketcd_base::debug;
 
-use super::Writer;
+use super::{Writer, pause_after};
 use crate::client::reports::WarningKind;
 use crate::metadata::image::{ClusterImage, ConfigEntity};
 use crate::metadata::tiers::restored_log_entry;
 use crate::replication::Partition;
 use crate::tier::log_backup::LogBackup;
-use crate::tier::{TierResult, backup};
+use crate::tier::{Bucket as _, TierResult, backup};
 use crate::types::Offset;
 
 impl Writer {
-    /// Returns how many bytes it has written.
-    pub(super) async fn back_up_logs(&mut self, image: &ClusterImage) -> TierResult<usize> {
+    /// A partition that is large or fails does not hold back the others.
+    pub(super) async fn back_up_logs(&mut self, image: &ClusterImage) -> TierResult {
         self.end_restores_of_logs(image).await;
 
         let max_bytes = self.cx.broker_config().store.backup_max_bytes;
@@ -24,17 +24,21 @@ impl Writer {
             partitions.extract_if(.., |partition| partition.log().size_bytes() > max_bytes).collect();
         let mut warning = too_large(&large, max_bytes);
 
-        let mut written_bytes = 0;
+        let mut outcome = Ok(());
         for partition in partitions {
-            if self.is_behind_backup(image, &partition).await? {
-                warning = warning.or_else(|| Some((1, behind_backup(&partition))));
-            } else {
-                written_bytes += self.write_log(image, &partition).await?;
+            match self.is_behind_backup(image, &partition).await {
+                Ok(true) => warning = warning.or_else(|| Some((1, behind_backup(&partition)))),
+                Ok(false) => outcome = outcome.and(self.write_log(image, &partition).await),
+                Err(error) => outcome = Err(error),
+            }
+            // The other partitions would each wait for a store that is away.
+            if outcome.is_err() {
+                self.storage.store.check().await?;
             }
         }
 
         self.cx.health.set_warning(WarningKind::RemoteBackupIncomplete, warning);
-        Ok(written_bytes)
+        outcome
     }
 
     /// Whether the log has lost records that its backup has. Each leader asks the store once.
@@ -73,20 +77,25 @@ impl Writer {
         led
     }
 
-    async fn write_log(&mut self, image: &ClusterImage, partition: &Partition) -> TierResult<usize> {
+    async fn write_log(&mut self, image: &ClusterImage, partition: &Partition) -> TierResult {
         // A log without records may have been lost: it does not prove that records were deleted.
         let Some((epoch, end)) = partition.stable_end().filter(|(_, end)| *end > Offset::ZERO) else {
-            return Ok(0);
+            return Ok(());
         };
         let folder = backup::log_folder(&image.cluster_id, partition.topic_id(), partition.name().partition);
+        if self.written.logs_due.get(&folder).is_some_and(|due| self.cx.clock.elapsed() < *due) {
+            return Ok(());
+        }
+
         // Both offsets only grow within an epoch.
         let offsets = end.get().unsigned_abs() + partition.log().log_start_offset().get().unsigned_abs();
-        let Some(state) = self.changed_state(image, &folder, epoch, offsets) else { return Ok(0) };
+        let Some(state) = self.changed_state(image, &folder, epoch, offsets) else { return Ok(()) };
 
         let file = LogBackup::of_log(partition.log(), end).await?.encode();
-        let size_bytes = file.len();
-        self.write_partition(folder, state, file).await?;
-        Ok(size_bytes)
+        let pause = pause_after(file.len());
+        self.write_partition(folder.clone(), state, file).await?;
+        self.written.logs_due.insert(folder, self.cx.clock.elapsed() + pause);
+        Ok(())
     }
 
     /// Removes the entries of the restored logs whose records are committed.
@@ -125,7 +134,9 @@ fn too_large(partitions: &[Arc<Partition>], max_bytes: u64) -> Option<(usize, St
 fn behind_backup(partition: &Partition) -> String {
     format!(
         "{} has lost records that its backup in the bucket has, and replaces that backup when it is as long again: stop its producers and the \
-         brokers, and run ketcd meta restore URL --replace --take-over, which appends the rest",
-        partition.name()
+         brokers, and run ketcd meta restore URL --replace --take-over, which appends the backup from offset {} on; the backup's \
+         records at offsets that the log has used again do not come back",
+        partition.name(),
+        partition.log().log_end_offset()
     )
 }

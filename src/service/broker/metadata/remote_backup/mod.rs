@@ -84,6 +84,8 @@ struct Written {
     partitions: BTreeMap<String, PartitionState>,
     /// For the folder of a log, the end of the backup that the leader of this epoch has found there.
     found_ends: BTreeMap<String, (LeaderEpoch, Offset)>,
+    /// For the folder of a log, when the pause after its last backup ends.
+    logs_due: BTreeMap<String, Duration>,
 }
 
 /// A partition needs a new backup when this changes.
@@ -127,7 +129,7 @@ impl Writer {
 
         let outcome = match job {
             Job::Metadata => self.back_up_metadata(&image).await.map(pause_after),
-            Job::Logs => self.back_up_logs(&image).await.map(pause_after),
+            Job::Logs => self.back_up_logs(&image).await.map(|()| Duration::ZERO),
             Job::Offsets => self.back_up_offsets(&image).await.map(|()| interval),
             Job::Pruning => self.prune().await.map(|()| Duration::ZERO),
         };
