@@ -38,6 +38,8 @@ fn config_commands_change_brokers_and_topics_at_run_time() {
     assert_eq!(value(&[], "log.retention.ms"), None);
     let fixed = broker.run(&["config", "set", "num.partitions=3"]);
     assert!(fixed.code == 1 && fixed.stderr.contains("cannot be changed at run time"), "{fixed:?}");
+    let misspelt = broker.run(&["config", "set", "--topic", topic, "retention.mss=3"]);
+    assert!(misspelt.stderr.contains("did you mean retention.ms?"), "{misspelt:?}");
     let absent = broker.run(&["config", "describe", "--topic", "cli-absent"]);
     assert!(absent.code != 0 && absent.stderr.contains("UNKNOWN_TOPIC_OR_PARTITION"), "{absent:?}");
 }

@@ -181,7 +181,7 @@ fn both_sides_name_the_reason_of_a_failed_login() {
     for (variables, of_client, of_broker) in [
         (
             secured.variables("SASL_SSL", "ca.pem", &login("wrong")),
-            "wrong user or password",
+            "invalid credentials",
             "wrong user or password",
         ),
         (

@@ -133,6 +133,9 @@ const fn remedy_of(error: ErrorCode) -> Option<&'static str> {
             Some("fewer replicas are in sync than min.insync.replicas asks for: ketcd cluster health")
         }
         ErrorCode::InvalidConfig => Some("what a key means and allows: ketcd config explain KEY"),
+        ErrorCode::SecurityDisabled => {
+            Some("authorizer.class.name in the settings of the brokers enables ACLs")
+        }
         ErrorCode::GroupIdNotFound => Some("list the groups: ketcd group list"),
         ErrorCode::NonEmptyGroup => {
             Some("stop its consumers first; list the members: ketcd group describe GROUP")

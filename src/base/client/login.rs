@@ -10,9 +10,9 @@ use tokio::time::Instant;
 use super::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest};
 use super::{BrokerConn, ClientError, StrBytes};
 use crate::protocol::error::ErrorCode;
-use crate::security::client::ClientSecurity;
+use crate::security::client::{BearerSettings, ClientSecurity};
 use crate::security::sasl::scram::ClientExchange;
-use crate::security::sasl::{Credentials, Mechanism};
+use crate::security::sasl::{Credentials, Mechanism, WRONG_PASSWORD};
 use crate::types::random;
 
 /// The version of SaslHandshake after which tokens are sent in SaslAuthenticate.
@@ -22,14 +22,24 @@ const HANDSHAKE_VERSION: i16 = 1;
 #[derive(Debug)]
 pub(super) struct Reauthentication {
     credentials: Credentials,
+    bearer: Arc<BearerSettings>,
     due: Instant,
 }
 
 impl Reauthentication {
     /// `None` if the session does not expire. Half of the session is left for a request that is delayed on its way.
-    fn of_session(credentials: &Credentials, begun: Instant, lifetime_ms: i64) -> Option<Self> {
+    fn of_session(
+        credentials: &Credentials,
+        bearer: &Arc<BearerSettings>,
+        begun: Instant,
+        lifetime_ms: i64,
+    ) -> Option<Self> {
         let lifetime = Duration::from_millis(u64::try_from(lifetime_ms).ok().filter(|ms| *ms > 0)?);
-        Some(Self { credentials: credentials.clone(), due: begun.checked_add(lifetime / 2)? })
+        Some(Self {
+            credentials: credentials.clone(),
+            bearer: Arc::clone(bearer),
+            due: begun.checked_add(lifetime / 2)?,
+        })
     }
 }
 
@@ -39,7 +49,7 @@ impl BrokerConn {
     /// Errors: [`ClientError::Login`] if the broker refuses the user, else see [`ClientError`].
     pub async fn log_in(&mut self, security: &ClientSecurity) -> Result<(), ClientError> {
         let Some(credentials) = security.credentials() else { return Ok(()) };
-        self.log_in_with(credentials).await
+        self.log_in_with(credentials, &security.bearer).await
     }
 
     /// The time until the connection has to re-authenticate; `None` means never.
@@ -51,19 +61,38 @@ impl BrokerConn {
     pub(super) async fn reauthenticate_if_due(&mut self) -> Result<(), ClientError> {
         match self.next_login.take_if(|next| next.due <= tokio::time::Instant::now()) {
             // The future is boxed, so that authentication does not enlarge the future of every call.
-            Some(next) => Box::pin(self.log_in_with(&next.credentials)).await,
+            Some(next) => Box::pin(self.log_in_with(&next.credentials, &next.bearer)).await,
             None => Ok(()),
         }
     }
 
-    fn log_in_with<'a>(&'a mut self, credentials: &'a Credentials) -> BoxFuture<'a, Result<(), ClientError>> {
+    fn log_in_with<'a>(
+        &'a mut self,
+        credentials: &'a Credentials,
+        bearer: &'a Arc<BearerSettings>,
+    ) -> BoxFuture<'a, Result<(), ClientError>> {
         Box::pin(async move {
             let begun = tokio::time::Instant::now();
+            let current = self.with_current_token(credentials, bearer).await?;
             self.choose(credentials.mechanism).await?;
-            let lifetime_ms = self.authenticate(credentials).await?.session_lifetime_ms;
-            self.next_login = Reauthentication::of_session(credentials, begun, lifetime_ms).map(Box::new);
+            let lifetime_ms = self.authenticate(&current, &bearer.extensions).await?.session_lifetime_ms;
+            self.next_login =
+                Reauthentication::of_session(credentials, bearer, begun, lifetime_ms).map(Box::new);
             Ok(())
         })
+    }
+
+    async fn with_current_token(
+        &mut self,
+        credentials: &Credentials,
+        bearer: &BearerSettings,
+    ) -> Result<Credentials, ClientError> {
+        let mut current = credentials.clone();
+        if let Some(tokens) = &bearer.tokens {
+            current.password =
+                tokens.token().await.map_err(|why| self.login_failed(credentials.mechanism, why))?;
+        }
+        Ok(current)
     }
 
     /// Whether the broker accepts the credentials, on a connection that is not authenticated. `None` if the mechanism is not enabled.
@@ -72,7 +101,7 @@ impl BrokerConn {
             Err(ClientError::Login { .. }) => return Ok(None),
             chosen => chosen?,
         }
-        match self.authenticate(credentials).await {
+        match self.authenticate(credentials, &[]).await {
             Err(ClientError::Login { .. }) => Ok(Some(false)),
             accepted => accepted.map(|_| Some(true)),
         }
@@ -93,6 +122,7 @@ impl BrokerConn {
     async fn authenticate(
         &mut self,
         credentials: &Credentials,
+        extensions: &[String],
     ) -> Result<SaslAuthenticateResponse, ClientError> {
         let Credentials { mechanism, user, password } = credentials;
         match mechanism {
@@ -101,8 +131,17 @@ impl BrokerConn {
                 self.send_token(*mechanism, message).await
             }
             Mechanism::OauthBearer => {
-                let message = format!("n,,\u{1}auth=Bearer {}\u{1}\u{1}", password.reveal());
-                self.send_token(*mechanism, message).await
+                let extensions: String =
+                    extensions.iter().flat_map(|pair| [pair.as_str(), "\u{1}"]).collect();
+                let message = format!("n,,\u{1}auth=Bearer {}\u{1}{extensions}\u{1}", password.reveal());
+                let response = self.send_token(*mechanism, message).await?;
+                // Apache Kafka refuses a token with a challenge, as RFC 7628 says.
+                if !response.auth_bytes.is_empty() {
+                    let why =
+                        format!("the token was refused: {}", String::from_utf8_lossy(&response.auth_bytes));
+                    return Err(self.login_failed(*mechanism, why));
+                }
+                Ok(response)
             }
             Mechanism::Scram(hash) => {
                 let nonce = random::uuid().simple().to_string();
@@ -133,6 +172,9 @@ impl BrokerConn {
             return Ok(response);
         }
         let reason = response.error_message.map(|text| text.to_string());
+        if reason == Some(mechanism.wrong_password_message()) {
+            return Err(self.login_failed(mechanism, WRONG_PASSWORD.to_owned()));
+        }
         let code = || ErrorCode::from_code(response.error_code).map_or("an unknown error", ErrorCode::name);
         Err(self.login_failed(mechanism, reason.unwrap_or_else(|| code().to_owned())))
     }

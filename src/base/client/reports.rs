@@ -167,6 +167,8 @@ enumeration! {
         ReplicasShareNode => "replicas_share_node",
         /// Records that the winner of an election lacked are kept as strays.
         RecordsSetAside => "records_set_aside",
+        /// The settings describe a cluster with other nodes, but this broker has its own embedded store.
+        SeparateCluster => "separate_cluster",
         /// The clock of this broker differs from those of the others.
         ClockDiffers => "clock_differs",
         /// `etcd.dedicated` is set, and etcd does not let this broker compact its history.
@@ -181,7 +183,7 @@ enumeration! {
         CertificateNotReloaded => "certificate_not_reloaded",
         /// The store works, but not all brokers have it, or a setting for it has no effect.
         RemoteStorageSetup => "remote_storage_setup",
-        /// A topic is too large for the backup in the bucket.
+        /// A topic is too large for the backup in the bucket, or has lost records that its backup has.
         RemoteBackupIncomplete => "remote_backup_incomplete",
         /// Records have waited long to be copied to the bucket.
         RemoteCopyBehind => "remote_copy_behind",

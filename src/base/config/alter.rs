@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::checks::{WITH_RULES, broken_rule};
 use super::dynamic::Dynamic;
-use super::key::{Key, Kind, Support, Update};
+use super::key::{Check, Key, Kind, Support, Update};
 use super::load::Config;
 use super::merge::{key_of_listener, why_ignored};
 use super::registry::{
@@ -15,6 +15,8 @@ use super::registry::{
 };
 use super::value::{self, Value};
 use crate::types::{TopicName, enumeration};
+
+const READ_ONLY: &str = "Cannot update these configs dynamically: ";
 
 enumeration! {
     /// What to do with a key, with the numbers of `AlterConfigOp.OpType`.
@@ -58,6 +60,11 @@ pub enum Owner {
 }
 
 impl Owner {
+    /// The name of the key follows.
+    fn unknown_key_message(self) -> String {
+        format!("Unknown {} config name: ", self.keys().1)
+    }
+
     /// The keys, and what an error message calls the owner.
     fn keys(self) -> (&'static Scope, &'static str) {
         match self {
@@ -82,11 +89,14 @@ pub enum AlterError {
 impl AlterError {
     /// The error for an invalid value. The reason is the end of a sentence that starts with "it".
     pub fn invalid(name: &str, value: &str, rule: &str) -> Self {
-        Self::Config(format!("invalid value {value} for configuration {name}: it {rule}"))
+        Self::Config(format!("Invalid value {value} for configuration {name}: it {rule}"))
     }
 
     fn read_only(name: &str) -> Self {
         let hint = read_only_hint(name);
+        if hint.is_empty() && key_of_listener(name).is_none() {
+            return Self::Request(format!("{READ_ONLY}[{name}]"));
+        }
         Self::Config(format!(
             "configuration {name} cannot be changed at run time: set it in the broker's file and restart{hint}"
         ))
@@ -248,9 +258,9 @@ fn apply(
             continue;
         }
         let Some(key) = owner.keys().0.get(name) else { return Err(unknown(owner, name)) };
-        let text = value.as_deref().ok_or_else(|| {
-            AlterError::Request(format!("configuration {name} has no value: only a deletion may have none"))
-        })?;
+        let text = value
+            .as_deref()
+            .ok_or_else(|| AlterError::Request(format!("Null value not supported for : {name}")))?;
         may_change(owner, key)?;
         let value = match *op {
             AlterOp::Append | AlterOp::Subtract => changed_list(key, *op, text, &after, &under)?,
@@ -269,7 +279,7 @@ fn apply(
 
 /// The error for a key that `owner` does not have. Keys of single listeners exist, but only in the broker's file.
 fn unknown(owner: Owner, name: &str) -> AlterError {
-    let (keys, kind) = owner.keys();
+    let (_, kind) = owner.keys();
     let is_broker = kind == "broker";
     if is_broker && key_of_listener(name).is_some() {
         return AlterError::read_only(name);
@@ -277,14 +287,59 @@ fn unknown(owner: Owner, name: &str) -> AlterError {
     if let Some(hint) = why_ignored(name).filter(|_| is_broker) {
         return AlterError::refused(name, hint);
     }
-    let meant = keys.nearest(name).map(|name| format!("; did you mean {name}?")).unwrap_or_default();
-    AlterError::Config(format!("unknown {kind} configuration {name}{meant}"))
+    AlterError::Config(owner.unknown_key_message() + name)
+}
+
+/// What a person should know beside the message of an error. That is Kafka's own, because programs search for it.
+pub fn advice(message: &str) -> Option<String> {
+    if message.starts_with(READ_ONLY) {
+        return Some("it cannot be changed at run time: set it in the broker's file and restart".to_owned());
+    }
+
+    [Owner::Topic, Owner::Group, Owner::Broker].into_iter().find_map(|owner| {
+        let meant = owner.keys().0.nearest(message.strip_prefix(&owner.unknown_key_message())?)?;
+        Some(format!("did you mean {meant}?"))
+    })
 }
 
 fn checked(key: &Key, text: &str) -> Result<Value, AlterError> {
     let once = if key.kind == Kind::List { without_repetitions(text) } else { text.to_owned() };
     let shown = if key.sensitive() { "(hidden)" } else { text };
-    value::parse(key, &once).map_err(|rule| AlterError::invalid(key.name, shown, &rule))
+    value::parse(key, &once).map_err(|rule| match refusal_of_kafka(key, &once) {
+        Some(message) => AlterError::Config(message),
+        None => AlterError::invalid(key.name, shown, &rule),
+    })
+}
+
+/// The message of Kafka's `ConfigDef` for an invalid value, if it has the rule that the value breaks.
+fn refusal_of_kafka(key: &Key, text: &str) -> Option<String> {
+    let message =
+        |value: &str, why: &str| Some(format!("Invalid value {value} for configuration {}: {why}", key.name));
+    let value = match value::parse_type(key.kind, text) {
+        Ok(value) => value,
+        Err(_) if key.kind == Kind::Boolean => {
+            return message(text, "Expected value to be either true or false");
+        }
+        Err(_) => return message(text, &format!("Not a number of type {}", key.kind.name().to_uppercase())),
+    };
+
+    let one_of = |texts: &[&str]| format!("String must be one of: {}", texts.join(", "));
+    let why = match (&key.check, &value) {
+        (Check::AtLeast(least) | Check::Between(least, _), Value::Integer(number)) if number < least => {
+            format!("Value must be at least {least}")
+        }
+        (Check::Fraction(least, _), Value::Double(number)) if number < least => {
+            format!("Value must be at least {least}")
+        }
+        (Check::Between(_, most), _) => format!("Value must be no more than {most}"),
+        (Check::Fraction(_, most), _) => format!("Value must be no more than {most}"),
+        (Check::OneOf(texts), _) => one_of(texts),
+        (Check::ListOf(texts, _), Value::List(entries)) => {
+            return message(entries.iter().find(|entry| !texts.contains(&entry.as_str()))?, &one_of(texts));
+        }
+        _ => return None,
+    };
+    message(&value.to_text(), &why)
 }
 
 /// Kafka refuses `delete,delete` in a broker's file, but treats it as `delete` in a request.
@@ -306,9 +361,9 @@ fn changed_list(
     under: &impl Fn(&Key) -> Option<Value>,
 ) -> Result<Value, AlterError> {
     if key.kind != Kind::List {
-        let done = if op == AlterOp::Append { "appended to" } else { "subtracted from" };
+        let operation = if op == AlterOp::Append { "APPEND" } else { "SUBTRACT" };
         return Err(AlterError::Config(format!(
-            "configuration {} is not a list: nothing can be {done} it",
+            "Can't {operation} to key {} because its type is not LIST.",
             key.name
         )));
     }

@@ -10,6 +10,13 @@ use super::load::Config;
 use super::registry::{BROKER_KEYS, GROUP_KEYS, TOPIC_KEYS};
 use crate::types::{BrokerId, enumeration};
 
+/// Kafka lists these keys only while they are set. Tools that remove a throttle wait until it has left the list.
+const THROTTLES: [&str; 3] = [
+    "leader.replication.throttled.rate",
+    "follower.replication.throttled.rate",
+    "replica.alter.log.dirs.io.max.bytes.per.second",
+];
+
 enumeration! {
     /// Where a value comes from, by Kafka's numbers (`DescribeConfigsResponse.ConfigSource`).
     #[derive(Serialize)]
@@ -127,7 +134,10 @@ impl Config {
 
     /// Returns the rows of a broker. `broker_id` is its effective id, configured or assigned.
     pub fn describe_broker(&self, broker_id: BrokerId, dynamic: &Dynamic<'_>) -> Vec<ConfigRow> {
-        let shown = |key: &&'static Key| !key.internal || self.settings().is_set_by_user(key.name);
+        let shown = |key: &&'static Key| {
+            let is_set = self.settings().is_set_by_user(key.name) || dynamic.get(key).is_some();
+            is_set || !(key.internal || THROTTLES.contains(&key.name))
+        };
         let row = |key: &'static Key| {
             let synonyms = self.synonyms_of(key, dynamic);
             let source = synonyms.first().map_or(ConfigSource::Default, |synonym| synonym.source);

@@ -123,7 +123,7 @@ fn parse(text: &str) -> Result<Endpoint, String> {
 }
 
 /// Splits `host:port`.
-pub(super) fn parse_address(text: &str) -> Result<(&str, u16), String> {
+pub fn parse_address(text: &str) -> Result<(&str, u16), String> {
     let (host, port) = text.rsplit_once(':').ok_or("it has no port")?;
     let host = parse_host(host)?;
     let port = port.parse().map_err(|_| format!("{port:?} is not a port from 0 to 65535"))?;

@@ -14,6 +14,7 @@ use super::security::unused;
 use super::sources::origin::{Entry, Mode, Origin, ReadText};
 use super::sources::{advertised, environment, machine, properties, toml_file};
 use super::{broker, listeners, value};
+use crate::security::sasl::jaas::JaasLocation;
 
 /// The sources of a configuration.
 #[derive(Clone)]
@@ -98,8 +99,7 @@ fn merge(options: &LoadOptions) -> Merger<'_> {
     if let Some(file) = &options.file {
         read_file(file, &mut merger);
     }
-    let entries = environment::read(&options.env, &options.read, &mut merger.problems);
-    merger.add(entries, false);
+    read_variables(&options.env, &mut merger);
     merger.add(options.flags.clone(), true);
     for text in &options.set {
         let origin =
@@ -120,6 +120,23 @@ fn merge(options: &LoadOptions) -> Merger<'_> {
     merger
 }
 
+fn read_variables(variables: &BTreeMap<String, String>, merger: &mut Merger<'_>) {
+    let entries = environment::read(variables, merger.read, &mut merger.problems);
+    merger.add(entries, false);
+
+    let Some(location) = JaasLocation::find(variables) else { return };
+    merger.without_effect.remove(location.variable);
+    match location.load(&**merger.read) {
+        Ok(file) => merger.settings.jaas_file = file,
+        // The file may be meant only for ZooKeeper, so the broker starts if it can do without.
+        Err(why) => merger.problems.push(
+            Problem::warning(why)
+                .at(&Origin::Env { name: location.variable.to_owned() })
+                .detail("the users in this file cannot log in"),
+        ),
+    }
+}
+
 fn read_file(file: &Path, merger: &mut Merger<'_>) {
     let path = file.display().to_string();
     let text = match (merger.read)(file) {
@@ -134,8 +151,7 @@ fn read_file(file: &Path, merger: &mut Merger<'_>) {
         }
     };
     if let Some(variables) = environment::in_file(&text) {
-        let entries = environment::read(&variables, merger.read, &mut merger.problems);
-        return merger.add(entries, false);
+        return read_variables(&variables, merger);
     }
     let toml = file.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("toml"));
     let read = if toml { toml_file::read } else { properties::read };

@@ -12,6 +12,7 @@ use super::sources::origin::{Entry, Origin, ReadText};
 use super::sources::placeholder::{Providers, fill_in};
 use super::value::{self, Value};
 use crate::security::sasl::Mechanism;
+use crate::security::sasl::jaas::JaasFile;
 
 /// A checked value and where it comes from.
 #[derive(Debug, Clone, PartialEq)]
@@ -27,6 +28,8 @@ pub struct Settings {
     by_key: BTreeMap<&'static str, Vec<Setting>>,
     /// Values for one listener.
     of_listeners: BTreeMap<ListenerKey, Setting>,
+    /// Has no sections unless a variable names a file.
+    pub(super) jaas_file: JaasFile,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -231,7 +234,7 @@ impl<'a> Merger<'a> {
     /// Adds a layer of entries above the existing ones. An unknown key is an error if `strict`; otherwise it is a warning, because Kafka
     /// ignores it.
     pub fn add(&mut self, mut entries: Vec<Entry>, strict: bool) {
-        entries.retain(|entry| !self.providers.add(entry));
+        entries.retain(|entry| !self.providers.add(&entry.name, &entry.value));
         for entry in entries {
             self.add_one(Entry { value: self.providers.rename(&entry.value), ..entry }, strict);
         }

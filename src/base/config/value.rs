@@ -195,7 +195,7 @@ fn in_units(key: &Key, text: &str) -> Result<Option<i64>, String> {
     Ok(None)
 }
 
-fn parse_type(kind: Kind, text: &str) -> Result<Value, String> {
+pub(super) fn parse_type(kind: Kind, text: &str) -> Result<Value, String> {
     let trimmed = text.trim();
     match kind {
         Kind::Boolean if trimmed.eq_ignore_ascii_case("true") => Ok(Value::Boolean(true)),

@@ -79,6 +79,17 @@ pub async fn choose_address(address: &str, timeout: Duration) -> Result<SocketAd
     choose_address_with(&DNS_CACHE, address, timeout).await
 }
 
+/// All addresses of `host:port`, for a program that listens only on addresses.
+pub async fn resolve(address: &str) -> Result<Vec<SocketAddr>, ConnectError> {
+    match Target::parse(address)? {
+        Target::Address(address) => Ok(vec![address]),
+        Target::Name(name, port) => {
+            let found = DNS_CACHE.look_up(name).await.map_err(ConnectError::Unresolved)?;
+            Ok(found.iter().map(|address| SocketAddr::new(address.ip(), port)).collect())
+        }
+    }
+}
+
 /// Begins the first look-up of the name in `host:port`, for a later connection.
 pub fn look_up_ahead(address: &str) {
     if let Ok(Target::Name(name, _)) = Target::parse(address)

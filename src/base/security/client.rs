@@ -7,6 +7,7 @@ use rustls::ClientConfig;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
+use super::oauth::token_client::TokenClient;
 use super::sasl::Credentials;
 use super::stream::{self, Stream};
 use super::tls::handshake::server_name;
@@ -26,12 +27,26 @@ pub struct ClientSettings {
 pub struct ClientSecurity {
     tls: Option<Tls<ClientConfig>>,
     credentials: Option<Credentials>,
+    /// The settings that only OAUTHBEARER has.
+    pub bearer: Arc<BearerSettings>,
+}
+
+#[derive(Debug, Default)]
+pub struct BearerSettings {
+    /// `None`: the password is the token.
+    pub tokens: Option<TokenClient>,
+    /// SASL extensions, each as `NAME=VALUE` (KIP-342).
+    pub extensions: Vec<String>,
 }
 
 impl ClientSecurity {
     /// Reads the files.
     pub fn load(keys: ClientSettings) -> Result<Self, TlsError> {
-        Ok(Self { tls: keys.tls.map(Tls::load).transpose()?, credentials: keys.credentials })
+        Ok(Self {
+            tls: keys.tls.map(Tls::load).transpose()?,
+            credentials: keys.credentials,
+            bearer: Arc::default(),
+        })
     }
 
     /// Whether connections are encrypted.

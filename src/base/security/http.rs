@@ -1,4 +1,4 @@
-//! Fetches the public keys of a token provider and the schemas of a registry, with the HTTP client that tiered storage has too.
+//! Fetches tokens, the public keys of their provider and the schemas of a registry, with the HTTP client that tiered storage has too.
 //!
 //! [`net`] chooses the address, and the certificates are checked as those of brokers are.
 
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use hyper::Uri;
 use iri_string::types::{UriAbsoluteStr, UriReferenceStr};
-use reqwest::header::{ACCEPT, AUTHORIZATION, LOCATION};
+use reqwest::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, LOCATION};
 use reqwest::redirect::Policy;
 use reqwest::{Client, Response, StatusCode, Url};
 use rustls::ClientConfig;
@@ -103,6 +103,23 @@ pub struct HttpClient {
 impl HttpClient {
     /// The content behind a `file:`, `http:` or `https:` URL.
     pub fn get<'a>(&'a self, url: &'a str) -> BoxFuture<'a, Result<Vec<u8>, FetchError>> {
+        self.fetch(url, None)
+    }
+
+    /// The response to a URL-encoded form.
+    pub fn post_form<'a>(
+        &'a self,
+        url: &'a str,
+        form: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<u8>, FetchError>> {
+        self.fetch(url, Some(form))
+    }
+
+    fn fetch<'a>(
+        &'a self,
+        url: &'a str,
+        form: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<Vec<u8>, FetchError>> {
         Box::pin(async move {
             if let Some(path) = url.strip_prefix("file:") {
                 return read_file(path.strip_prefix("//").unwrap_or(path))
@@ -118,7 +135,7 @@ impl HttpClient {
                 let is_first_server = url.scheme() == first.scheme() && url.authority() == first.authority();
                 let login = if is_first_server { self.login.as_ref() } else { None };
                 let late = |_| FetchError::Temporary(format!("no response within {TIMEOUT:?}"));
-                match tokio::time::timeout(TIMEOUT, self.request(&url, login)).await.map_err(late)?? {
+                match tokio::time::timeout(TIMEOUT, self.request(&url, login, form)).await.map_err(late)?? {
                     FetchOutcome::Content(content) => return Ok(content),
                     FetchOutcome::Redirect(location) => {
                         url = redirected(&url, &location).map_err(FetchError::Permanent)?
@@ -129,9 +146,22 @@ impl HttpClient {
         })
     }
 
-    async fn request(&self, url: &Uri, login: Option<&Secret>) -> Result<FetchOutcome, FetchError> {
+    async fn request(
+        &self,
+        url: &Uri,
+        login: Option<&Secret>,
+        form: Option<&str>,
+    ) -> Result<FetchOutcome, FetchError> {
         let target = without_login(url)?;
-        let mut request = self.client_for(url).await?.get(target).header(ACCEPT, "application/json, */*");
+        let client = self.client_for(url).await?;
+        let request = match form {
+            Some(form) => client
+                .post(target)
+                .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
+                .body(form.to_owned()),
+            None => client.get(target),
+        };
+        let mut request = request.header(ACCEPT, "application/json, */*");
         if let Some(login) = login {
             request =
                 request.header(AUTHORIZATION, format!("Basic {}", BASE64_STANDARD.encode(login.reveal())));

@@ -54,10 +54,16 @@ impl Child {
     ) -> io::Result<Self> {
         let log = OpenOptions::new().create(true).append(true).open(output)?;
         let mut command = Command::new(program);
-        command.args(arguments).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).process_group(0);
+        command.args(arguments).stdout(log.try_clone()?).stderr(log);
         for name in without {
             command.env_remove(name);
         }
+        Self::spawn(command)
+    }
+
+    /// Starts a command, without input.
+    pub fn spawn(mut command: Command) -> io::Result<Self> {
+        command.stdin(Stdio::null()).process_group(0);
         let parent = getpid();
         let before_exec = move || {
             set_parent_process_death_signal(Some(Signal::TERM))?;

@@ -22,26 +22,25 @@ impl Candidate {
     }
 }
 
-/// Why partitions cannot be placed.
+/// Why partitions cannot be placed. Clients get these messages, so they are Kafka's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PlacementError {
     /// Fewer than one partition requested.
-    #[error("number of partitions was {partitions}, it must be 1 or more")]
+    #[error("Number of partitions was set to an invalid non-positive value.")]
     InvalidPartitions {
         /// The requested number.
         partitions: i32,
     },
     /// A replication factor below one.
-    #[error(
-        "replication factor was {replication_factor}, it must be 1 or more, or -1 for the broker's default"
-    )]
+    #[error("Replication factor must be larger than 0, or -1 to use the default value.")]
     InvalidReplicationFactor {
         /// The requested number.
         replication_factor: i32,
     },
     /// More replicas than brokers requested.
     #[error(
-        "replication factor {replication_factor} is larger than the number of online brokers ({brokers})"
+        "Unable to replicate the partition {replication_factor} time(s): The target replication factor of {replication_factor} cannot be reached \
+         because only {brokers} broker(s) are registered or some brokers have all their log directories cordoned."
     )]
     NotEnoughBrokers {
         /// The requested number.

@@ -55,7 +55,10 @@ impl AsyncApi for CreateAclsRequest {
 /// Whether the client may do `operation` on the ACLs.
 fn check(context: &RequestContext, access: &Access, operation: Operation) -> Result<(), ApiError> {
     if context.broker.broker_config().access.is_none() {
-        let message = "no authorizer is configured on this broker: authorizer.class.name enables ACLs";
+        let message = match operation {
+            Operation::Describe => "No Authorizer is configured on the broker",
+            _ => "No Authorizer is configured.",
+        };
         return Err(ApiError::new(ErrorCode::SecurityDisabled, message));
     }
     Ok(access.cluster(operation)?)

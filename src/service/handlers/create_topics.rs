@@ -17,7 +17,7 @@ use super::dispatch::outcome::{check_once, timeout};
 use super::dispatch::quotas::MutationQuota;
 use super::dispatch::wire::{repeated, text, topic_name};
 use crate::broker::admin::adoption::TOPIC_ID_CONFIG;
-use crate::broker::admin::topics::{TopicSpec, invalid_assignment};
+use crate::broker::admin::topics::TopicSpec;
 use crate::broker::auth::permissions::Permissions;
 use crate::broker::errors::ApiError;
 use crate::metadata::{Metadata, NewTopic};
@@ -65,9 +65,11 @@ pub(super) fn log_many<'n>(context: &RequestContext, done: &str, names: impl Ite
 }
 
 /// Whether the client may create this topic.
-fn check(access: &Access, topic: &CreatableTopic) -> Result<(), ErrorCode> {
+fn check(access: &Access, topic: &CreatableTopic) -> Result<(), ApiError> {
     if !access.may(|permissions| permissions.whole_cluster(Operation::Create)) {
-        access.topic(Operation::Create, &topic.name)?;
+        access
+            .topic(Operation::Create, &topic.name)
+            .map_err(|code| ApiError::new(code, "Authorization failed."))?;
     }
     // Logs of a deleted topic can hold records that this client had no permission to read.
     if topic.configs.iter().any(|config| config.name.as_str() == TOPIC_ID_CONFIG) {
@@ -113,7 +115,8 @@ fn spec_of(topic: CreatableTopic, who: String, is_one_of_many: bool) -> Result<T
         by_index.insert(one.partition_index, one.broker_ids.iter().map(|id| BrokerId(id.0)).collect());
     }
     if !by_index.keys().copied().eq(0..i32::try_from(topic.assignments.len()).unwrap_or(i32::MAX)) {
-        return Err(invalid_assignment("partitions must be 0, 1, 2 and so on, each once"));
+        let message = "partitions should be a consecutive 0-based integer sequence";
+        return Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, message));
     }
     let mut configs = BTreeMap::new();
     for config in topic.configs {

@@ -14,7 +14,7 @@ use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
 use super::dispatch::outcome::{check_once, timeout};
 use super::dispatch::quotas::MutationQuota;
 use super::dispatch::wire::{repeated, topic_name};
-use crate::broker::admin::topics::{Deletions, not_found};
+use crate::broker::admin::topics::Deletions;
 use crate::broker::errors::ApiError;
 use crate::metadata::image::ClusterImage;
 use crate::protocol::error::ErrorCode;
@@ -60,13 +60,14 @@ fn result(
     found: Result<TopicId, ApiError>,
     deleted: &BTreeMap<TopicId, Result<(), ApiError>>,
 ) -> DeletableTopicResult {
-    let deleted =
-        found.and_then(|id| match deleted.get(&id).cloned().unwrap_or_else(|| Err(not_found(id))) {
+    let deleted = found.and_then(|id| {
+        match deleted.get(&id).cloned().unwrap_or_else(|| Err(ErrorCode::UnknownTopicOrPartition.into())) {
             Err(error) if error.code == ErrorCode::UnknownTopicOrPartition && asked.name.is_none() => {
-                Err(ApiError::new(ErrorCode::UnknownTopicId, format!("no topic has the id {id}")))
+                Err(ErrorCode::UnknownTopicId.into())
             }
             deleted => deleted.map(|()| id),
-        });
+        }
+    });
     let result = DeletableTopicResult::default().with_name(asked.name).with_topic_id(asked.topic_id);
     match deleted {
         Ok(id) => {
@@ -87,7 +88,11 @@ fn find(image: &ClusterImage, access: &Access, asked: &DeleteTopicState) -> Resu
         (Some(_), Some(_)) => Err(ApiError::invalid("give the topic's name or its id, not both")),
         (Some(name), None) => {
             check(name)?;
-            image.topic_names.get(name.as_str()).copied().ok_or_else(|| not_found(name.as_str()))
+            image
+                .topic_names
+                .get(name.as_str())
+                .copied()
+                .ok_or_else(|| ErrorCode::UnknownTopicOrPartition.into())
         }
         (None, Some(id)) => {
             match image.topics.get(&id) {

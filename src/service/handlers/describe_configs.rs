@@ -214,7 +214,9 @@ fn rows(
     let entity = entity(access, resource)?;
     let entries = entries(&image, &entity);
     match entity {
-        ConfigEntity::Topic(name) if image.topic(name.as_str()).is_none() => Err(not_found(name)),
+        ConfigEntity::Topic(name) if image.topic(name.as_str()).is_none() => {
+            Err(ErrorCode::UnknownTopicOrPartition.into())
+        }
         ConfigEntity::Topic(_) => {
             Ok(broker.cx.config.describe_topic(entries, &dynamic, |name| is_asked(resource, name)))
         }

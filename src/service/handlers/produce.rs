@@ -134,7 +134,11 @@ fn refused(cause: &ApiError) -> Box<PartitionResponse> {
 
 /// As [`refused`], with what the client should know: the leader that it should use (KIP-951), or the records that the log refused.
 fn refused_by_partition(error: PartitionError) -> Box<PartitionResponse> {
-    let mut response = refused(&ApiError::new(errors::of_partition(&error), &error));
+    let mut response = match errors::of_partition(&error) {
+        // Programs search for Kafka's sentences.
+        code @ (ErrorCode::MessageTooLarge | ErrorCode::NotEnoughReplicas) => refused(&code.into()),
+        code => refused(&ApiError::new(code, &error)),
+    };
     match error {
         PartitionError::NotLeader { leader, epoch, .. } => {
             let leader_id = leader.map_or(NONE, BrokerId::get);

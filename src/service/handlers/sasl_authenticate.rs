@@ -22,7 +22,7 @@ use crate::security::oauth::Bearer;
 use crate::security::sasl::listener::SaslConfig;
 use crate::security::sasl::login::Client;
 use crate::security::sasl::scram::{ClientFirst, Hash, Verifier};
-use crate::security::sasl::{Mechanism, ServerExchange, Step};
+use crate::security::sasl::{Mechanism, ServerExchange, Step, WRONG_PASSWORD};
 use crate::security::{Principal, Secret};
 use crate::types::{MaybeFuture, random, task};
 
@@ -35,8 +35,6 @@ static CHECKS: LazyLock<Arc<Semaphore>> = LazyLock::new(|| {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     Arc::new(Semaphore::new((cores / 2).max(1)))
 });
-
-const WRONG_PASSWORD: &str = "wrong user or password";
 
 impl RawApi for SaslAuthenticateRequest {
     const KEY: i16 = ApiKey::SaslAuthenticate as i16;
@@ -195,9 +193,13 @@ fn succeed(
 
 fn fail(context: &RequestContext, mechanism: Mechanism, why: &str) -> MaybeFuture<Outcome> {
     context.connection.login.fail();
+    let message = match why {
+        WRONG_PASSWORD => mechanism.wrong_password_message(),
+        _ => format!("Authentication failed with {mechanism}: {why}"),
+    };
     let response = SaslAuthenticateResponse::default()
         .with_error_code(ErrorCode::SaslAuthenticationFailed.code())
-        .with_error_message(Some(text(format!("Authentication failed with {mechanism}: {why}"))));
+        .with_error_message(Some(text(message)));
     let reason = CloseReason::AuthenticationFailed { mechanism: mechanism.name(), reason: why.to_owned() };
     let delay: Duration = context.broker.broker_config().failed_authentication_delay;
     MaybeFuture::Pending(Box::pin(async move {

@@ -121,7 +121,10 @@ impl Api for DescribeUserScramCredentialsRequest {
                         refused(ErrorCode::DuplicateResource, "the request names the user twice")
                     }
                     Some(credentials) => described(name, credentials),
-                    None => refused(ErrorCode::ResourceNotFound, "the user has no SCRAM credentials"),
+                    None => refused(
+                        ErrorCode::ResourceNotFound,
+                        &format!("Attempt to describe a user credential that does not exist: {name:.1000}"),
+                    ),
                 }
             };
             names.into_iter().map(one).collect()

@@ -12,6 +12,7 @@ use std::fmt::Display;
 
 use crate::client::messages::TopicName;
 use crate::client::{BrokerConn, ClientError, StrBytes};
+use crate::config::alter;
 use crate::protocol::error::ErrorCode;
 
 impl BrokerConn {
@@ -49,7 +50,10 @@ pub fn reason(code: i16, message: Option<&str>) -> String {
         return format!("error {code}, which Kafka 4.3 does not know");
     };
     let detail = message.filter(|text| !text.is_empty()).unwrap_or_else(|| error.message());
-    format!("{} ({detail})", error.name())
+    match alter::advice(detail) {
+        Some(advice) => format!("{} ({detail}; {advice})", error.name()),
+        None => format!("{} ({detail})", error.name()),
+    }
 }
 
 /// A topic name as a protocol type.

@@ -43,7 +43,21 @@ impl Keys<'_> {
         Problem::error(what).at(&self.settings.origin_of_listener(self.listener, name))
     }
 
+    /// As in Kafka, the key of a listener replaces the JAAS file. The key for all listeners, which Kafka lacks, adds to the file.
     fn jaas(&self, mechanism: Mechanism, problems: &mut Vec<Problem>) -> Option<JaasConfig> {
+        let of_key = self.jaas_of_key(mechanism, problems);
+        if self.settings.setting_of_listener(self.listener, Some(mechanism), "sasl.jaas.config").is_some() {
+            return of_key;
+        }
+
+        let Some(mut entry) = self.settings.jaas_file.of_listener(self.listener, mechanism) else {
+            return of_key;
+        };
+        entry.options.extend(of_key.into_iter().flat_map(|of_key| of_key.options));
+        Some(entry)
+    }
+
+    fn jaas_of_key(&self, mechanism: Mechanism, problems: &mut Vec<Problem>) -> Option<JaasConfig> {
         let name = "sasl.jaas.config";
         let text: Option<String> =
             self.settings.value_of_listener(self.listener, Some(mechanism), name).into();

@@ -22,7 +22,7 @@ pub fn to_toml(path: &str, text: &str) -> (String, Vec<Problem>) {
         problems.extend(checks::no_broker(&roles, &entry.origin));
     }
     let mut providers = Providers::default();
-    entries.retain(|entry| !providers.add(entry));
+    entries.retain(|entry| !providers.add(&entry.name, &entry.value));
     for entry in &mut entries {
         entry.value = providers.rename(&entry.value);
     }

@@ -118,7 +118,8 @@ pub fn read(env: &BTreeMap<String, String>, read: &ReadText, problems: &mut Vec<
             }
             let name = name_of(rest);
             if key_of(&name).is_some() {
-                entries.push(Entry { name, value: value.clone(), origin });
+                let value = if prefix == "KAFKA_" { join_continued_lines(value) } else { value.clone() };
+                entries.push(Entry { name, value, origin });
             } else if let Some(name) = secret_file(&name) {
                 entries.extend(read_secret(name, value, origin, read, problems));
             } else if why_ignored(&name).is_some() {
@@ -129,6 +130,14 @@ pub fn read(env: &BTreeMap<String, String>, read: &ReadText, problems: &mut Vec<
         }
     }
     entries
+}
+
+/// Kafka's images write their variables into a properties file, where a line that ends in a backslash goes on in the next one.
+fn join_continued_lines(value: &str) -> String {
+    let value = value.replace("\\\r\n", "\\\n");
+    let mut parts = value.split("\\\n");
+    let first = parts.next();
+    first.into_iter().chain(parts.map(|part| part.trim_start_matches([' ', '\t']))).collect()
 }
 
 /// The variables of a file for `docker run --env-file`, Compose or systemd. `None` if a line is not `NAME=VALUE` with a name in capitals.

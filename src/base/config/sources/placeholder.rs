@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::origin::{Entry, ReadText};
+use super::origin::ReadText;
 use super::properties;
 use super::template::{Pod, TEMPLATE_KEYS, push_value};
 use crate::security::password_in;
@@ -16,15 +16,15 @@ use crate::security::password_in;
 pub struct Providers(BTreeMap<String, &'static str>);
 
 impl Providers {
-    /// Remembers the name if the entry gives one to a class that is built in.
-    pub fn add(&mut self, entry: &Entry) -> bool {
-        let kind = match entry.value.trim().rsplit('.').next() {
+    /// Remembers the name if the setting gives one to a class that is built in.
+    pub fn add(&mut self, key: &str, value: &str) -> bool {
+        let kind = match value.trim().rsplit('.').next() {
             Some("EnvVarConfigProvider") => "env",
             Some("FileConfigProvider") => "file",
             Some("DirectoryConfigProvider") => "directory",
             _ => return false,
         };
-        let name = entry.name.strip_prefix("config.providers.").and_then(|rest| rest.strip_suffix(".class"));
+        let name = key.strip_prefix("config.providers.").and_then(|rest| rest.strip_suffix(".class"));
         self.0.extend(name.map(|name| (name.to_owned(), kind)));
         name.is_some()
     }
@@ -52,7 +52,7 @@ pub fn fill_in(
 }
 
 /// Replaces every placeholder of `text`. A `${..}` without a colon stays as it is, as in Kafka.
-fn resolve(text: &str, env: &BTreeMap<String, String>, read: &ReadText) -> Result<String, String> {
+pub fn resolve(text: &str, env: &BTreeMap<String, String>, read: &ReadText) -> Result<String, String> {
     let mut resolved = String::new();
     let mut rest = text;
     while let Some((before, after)) = rest.split_once("${") {

@@ -382,30 +382,30 @@ fn rejected_changes_report_key_value_and_rule() {
         validate_change(&config, &Dynamic::default(), Owner::Topic, &BTreeMap::new(), &[change]).unwrap_err()
     };
     for (change, text) in [
-        (set("retention.mss", "1"), "unknown topic configuration retention.mss; did you mean retention.ms?"),
+        (set("retention.mss", "1"), "Unknown topic config name: retention.mss"),
         (
             set("segment.bytes", "1"),
-            "invalid value 1 for configuration segment.bytes: it must be at least 1048576",
+            "Invalid value 1 for configuration segment.bytes: Value must be at least 1048576",
         ),
         (
             set("segment.bytes", "1GiB"),
-            "invalid value 1GiB for configuration segment.bytes: it must be a whole number",
+            "Invalid value 1GiB for configuration segment.bytes: Not a number of type INT",
         ),
         (
             set("cleanup.policy", "shred"),
-            "invalid value shred for configuration cleanup.policy: it must be a list of compact, delete, each at most once",
+            "Invalid value shred for configuration cleanup.policy: String must be one of: compact, delete",
         ),
         (
             Change::new("retention.ms", AlterOp::Append, Some("1")),
-            "configuration retention.ms is not a list: nothing can be appended to it",
+            "Can't APPEND to key retention.ms because its type is not LIST.",
         ),
         (
             set("remote.storage.enable", "true"),
-            "invalid value true for configuration remote.storage.enable: it needs remote.storage.url on all brokers",
+            "Invalid value true for configuration remote.storage.enable: it needs remote.storage.url on all brokers",
         ),
         (
             set("max.compaction.lag.ms", "${file:/etc/passwd}"),
-            "invalid value ${file:/etc/passwd} for configuration max.compaction.lag.ms: it must be a whole number",
+            "Invalid value ${file:/etc/passwd} for configuration max.compaction.lag.ms: Not a number of type LONG",
         ),
     ] {
         let error = topic(change);
@@ -465,7 +465,7 @@ fn only_dynamic_broker_keys_change_at_run_time() {
     );
     assert_eq!(
         change(Owner::Broker, set("num.partitions", "5")).unwrap_err(),
-        "configuration num.partitions cannot be changed at run time: set it in the broker's file and restart"
+        "Cannot update these configs dynamically: [num.partitions]"
     );
     assert_eq!(
         change(Owner::AllBrokers, set("cordoned.log.dirs", "/a")).unwrap_err(),

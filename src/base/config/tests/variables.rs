@@ -249,3 +249,33 @@ fn refused_settings_and_users_without_passwords_are_errors_only_where_they_have_
         assert!(errors.iter().any(|error| error == headline), "{headline} is not in {errors:?}");
     }
 }
+
+fn plain_users(variables: &[(&str, &str)]) -> Vec<String> {
+    let mut options = options(Mode::Dev);
+    options.read =
+        files(&[("/jaas", "KafkaServer { PlainLoginModule required username=a password=b user_ann=one; };")]);
+    let common = [
+        ("KAFKA_LISTENERS", "SASL_PLAINTEXT://:9092,\\\n  PLAINTEXT://:9093"),
+        ("KAFKA_SASL_ENABLED_MECHANISMS", "PLAIN"),
+        ("KAFKA_OPTS", "-Djava.security.auth.login.config=/jaas"),
+    ];
+    options.env = common
+        .iter()
+        .chain(variables)
+        .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+        .collect();
+
+    let config = load(&options).unwrap();
+    let users = &config.broker().listeners[0].security.sasl.as_ref().unwrap().plain_users;
+    users.iter().map(|(name, password)| format!("{name}={}", password.reveal())).collect()
+}
+
+#[test]
+fn users_of_the_jaas_file_apply_unless_the_listener_has_its_own() {
+    let entry = "PlainLoginModule required \\\n user_ben=\"tw\\\n  o\"\\\n user_cem=\"three\";\n";
+    let own = "KAFKA_LISTENER_NAME_SASL__PLAINTEXT_PLAIN_SASL_JAAS_CONFIG";
+
+    assert_eq!(plain_users(&[]), ["ann=one"]);
+    assert_eq!(plain_users(&[(own, entry)]), ["ben=two", "cem=three"]);
+    assert_eq!(plain_users(&[("KAFKA_SASL_JAAS_CONFIG", entry)]), ["ann=one", "ben=two", "cem=three"]);
+}

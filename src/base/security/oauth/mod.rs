@@ -7,6 +7,7 @@ mod key_set;
 pub mod provider;
 #[cfg(test)]
 mod tests;
+pub mod token_client;
 
 use std::sync::Arc;
 use std::time::Duration;

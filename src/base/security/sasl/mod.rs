@@ -11,6 +11,9 @@ use std::fmt;
 use self::scram::{ClientFirst, Hash, Verifier};
 use super::{Secret, oauth};
 
+/// The reason for a refused login. It does not tell whether the user exists.
+pub const WRONG_PASSWORD: &str = "wrong user or password";
+
 /// A supported mechanism.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mechanism {
@@ -39,6 +42,16 @@ impl Mechanism {
             Self::Scram(Hash::Sha512) => "SCRAM-SHA-512",
             Self::OauthBearer => "OAUTHBEARER",
         }
+    }
+
+    /// What Kafka tells a client for [`WRONG_PASSWORD`].
+    pub fn wrong_password_message(self) -> String {
+        if self == Self::Plain {
+            return "Authentication failed: Invalid username or password".to_owned();
+        }
+        format!(
+            "Authentication failed during authentication due to invalid credentials with SASL mechanism {self}"
+        )
     }
 
     /// The mechanism called `name`.

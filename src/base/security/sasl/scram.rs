@@ -208,7 +208,7 @@ impl ServerExchange {
         let signature = self.hash.sign(&self.verifier.stored_key, signed.as_bytes());
         let client_key = xor(&proof, &signature).ok_or("the proof has another length")?;
         if !bool::from(self.hash.digest(&client_key).ct_eq(&self.verifier.stored_key)) {
-            return Err("wrong user or password");
+            return Err(super::WRONG_PASSWORD);
         }
         Ok(format!("v={}", STANDARD.encode(self.hash.sign(&self.verifier.server_key, signed.as_bytes()))))
     }

@@ -21,6 +21,7 @@ use crate::replication::{members, reassignment, restored};
 use crate::telemetry::events;
 use crate::telemetry::labels::ElectionLabel;
 use crate::types::BrokerId;
+use crate::types::names::TOPIC_NAME_LENGTH_MAX;
 
 /// Kind of a requested election.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -113,7 +114,8 @@ impl Admin {
         request: &ElectionRequest,
         logs: &BTreeMap<PartitionId, ComparedLogs>,
     ) -> Result<PartitionChange, ApiError> {
-        let (topic, state) = find_partition(image, &request.topic, request.partition)?;
+        let (topic, state) = find_partition(image, &request.topic, request.partition)
+            .map_err(|_| unknown_partition(image, &request.topic, request.partition))?;
         let min_insync_replicas = self.cx.election_rules(image, topic).min_insync_replicas;
         let at = image.at(topic.id, request.partition);
         match kind {
@@ -144,7 +146,16 @@ pub fn is_not_needed(image: &ClusterImage, kind: ElectionKind, state: &Partition
 }
 
 fn not_needed() -> ApiError {
-    ApiError::new(ErrorCode::ElectionNotNeeded, "the partition needs no leader election")
+    ErrorCode::ElectionNotNeeded.into()
+}
+
+/// Kafka has other words for this than in a reassignment.
+fn unknown_partition(image: &ClusterImage, topic: &str, index: i32) -> ApiError {
+    let message = match image.topic(topic) {
+        Some(_) => format!("No such partition as {topic}-{index}"),
+        None => format!("No such topic as {topic:.TOPIC_NAME_LENGTH_MAX$}"),
+    };
+    ApiError::new(ErrorCode::UnknownTopicOrPartition, message)
 }
 
 fn prefer(

@@ -9,6 +9,7 @@ pub mod elect_leaders;
 pub mod initial_topics;
 pub mod leaving;
 pub mod reassignments;
+mod refusals;
 pub mod topics;
 pub mod undelete;
 

@@ -1,10 +1,10 @@
 //! Partition reassignments that clients request: validation, start, cancellation and listing.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::Admin;
+use super::refusals;
 use super::topics::invalid_assignment;
 use crate::broker::errors::ApiError;
 use crate::metadata::image::{ClusterImage, PartitionImage, TopicImage};
@@ -12,6 +12,7 @@ use crate::metadata::txn::partitions::PartitionChange;
 use crate::protocol::error::ErrorCode;
 use crate::replication::reassignment;
 use crate::types::BrokerId;
+use crate::types::names::TOPIC_NAME_LENGTH_MAX;
 
 /// A requested reassignment of one partition.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -89,9 +90,13 @@ pub(in crate::broker) fn find_partition<'a>(
     topic: &str,
     index: i32,
 ) -> Result<(&'a TopicImage, &'a PartitionImage), ApiError> {
-    let topic = image.topic(topic);
-    let found = topic.and_then(|topic| Some((topic.as_ref(), topic.partition(index)?.as_ref())));
-    found.ok_or_else(|| ApiError::new(ErrorCode::UnknownTopicOrPartition, "there is no such partition"))
+    let unknown =
+        |what: String| ApiError::new(ErrorCode::UnknownTopicOrPartition, format!("Unable to find {what}."));
+    let found = image
+        .topic(topic)
+        .ok_or_else(|| unknown(format!("a topic named {topic:.TOPIC_NAME_LENGTH_MAX$}")))?;
+    let state = found.partition(index).ok_or_else(|| unknown(format!("partition {topic}:{index}")))?;
+    Ok((found.as_ref(), state.as_ref()))
 }
 
 /// Most partitions that one entry of the audit trail lists.
@@ -115,13 +120,7 @@ fn check_target(image: &ClusterImage, state: &PartitionImage, target: &[BrokerId
     if target.is_empty() {
         return invalid("it names no broker".to_owned());
     }
-    if target.iter().collect::<BTreeSet<_>>().len() < target.len() {
-        return invalid("it names a broker twice".to_owned());
-    }
-    let known = |id: &BrokerId| image.knows(*id) || state.replicas.contains(id);
-    if let Some(unknown) = target.iter().find(|id| !known(id)) {
-        return invalid(format!("broker {unknown} is not registered"));
-    }
+    refusals::check_replicas(target, |id| image.knows(id) || state.replicas.contains(&id))?;
     let is_cordoned = |id: &BrokerId| image.brokers.get(id).is_some_and(|live| live.is_cordoned());
     match target.iter().find(|id| !state.replicas.contains(id) && is_cordoned(id)) {
         Some(cordoned) => invalid(format!("the log directories of broker {cordoned} are cordoned")),

@@ -12,6 +12,7 @@ use futures_util::future::join_all;
 
 use super::Admin;
 use super::adoption::TOPIC_ID_CONFIG;
+use super::refusals;
 use crate::broker::errors::ApiError;
 use crate::broker::strays::StraySearch;
 use crate::config::validate_topic_configs;
@@ -93,11 +94,9 @@ impl Admin {
         timeout: Duration,
     ) -> Result<NewTopic, ApiError> {
         let image = self.image_to_place_by().await;
-        let name = TopicName::new(&spec.name)?;
+        let name = TopicName::new(&spec.name).map_err(|why| refusals::invalid_name(&spec.name, &why))?;
         if name.as_str() == kraft_records::TOPIC {
-            return Err(ApiError::invalid(format!(
-                "topic {name} cannot be created: Apache Kafka stores its metadata under this name"
-            )));
+            return Err(ApiError::invalid(format!("Creation of internal topic {name} is prohibited.")));
         }
         if image.topic_names.contains_key(&name) {
             return Err(exists(&name));
@@ -111,8 +110,7 @@ impl Admin {
             return Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, message));
         }
         if let Some(other) = colliding(&image, &name) {
-            let message =
-                format!("topic {name:?} collides with {other:?}: '.' and '_' are the same in metric names");
+            let message = format!("Topic '{name}' collides with existing topic: {other}");
             return Err(ApiError::new(ErrorCode::InvalidTopicException, message));
         }
         let adopted = match spec.configs.remove(TOPIC_ID_CONFIG) {
@@ -247,7 +245,7 @@ impl Admin {
     ) -> Result<(), ApiError> {
         let revision = loop {
             let image = self.image_to_place_by().await;
-            let topic = image.topic(name).ok_or_else(|| not_found(name))?;
+            let topic = image.topic(name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
             let replicas = self.replicas_to_add(&image, topic, count, added.as_ref()).await?;
             if validate_only {
                 return Ok(());
@@ -282,9 +280,12 @@ impl Admin {
             )));
         }
         let now = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-        if count <= now {
+        if count == now {
+            return Err(invalid_partitions(format!("Topic already has {now} partition(s).")));
+        }
+        if count < now {
             return Err(invalid_partitions(format!(
-                "topic {name} has {now} partitions, and {count} is not a higher number: it can only be increased"
+                "The topic {name} currently has {now} partition(s); {count} would not be an increase."
             )));
         }
         check_count(count)?;
@@ -340,7 +341,7 @@ impl Admin {
             return Ok(Some(DeletionStep::EndUndo));
         }
         if topic.deleting {
-            return Err(not_found(id));
+            return Err(ErrorCode::UnknownTopicOrPartition.into());
         }
         if is_internal(topic.name.as_str())
             && !self.cx.config.may_delete_internal_topics(&self.cx.dynamic(image))
@@ -360,7 +361,7 @@ impl Admin {
     async fn delete_strays(&self, id: TopicId, request: &Deletions) -> Result<(), ApiError> {
         let Deletions { strays, timeout, who, .. } = request;
         let found = strays.find(&self.strays, id).await;
-        let (name, holders) = found.ok_or_else(|| not_found(id))?;
+        let (name, holders) = found.ok_or(ErrorCode::UnknownTopicOrPartition)?;
         let brokers = holders.len();
         let revision = self.cx.metadata.delete_unknown_topic(id, name, holders.into_iter().collect()).await?;
         let what = format!("deleted the logs of topic {id}, which was not in etcd, on {brokers} brokers");
@@ -387,11 +388,11 @@ pub(super) fn check_tiering(
 }
 
 fn exists(name: &TopicName) -> ApiError {
-    ApiError::new(ErrorCode::TopicAlreadyExists, format!("topic {name:?} already exists"))
+    ApiError::new(ErrorCode::TopicAlreadyExists, format!("Topic '{name}' already exists."))
 }
 
 pub fn not_found(name: impl Display) -> ApiError {
-    ApiError::new(ErrorCode::UnknownTopicOrPartition, format!("topic {name} does not exist"))
+    ApiError::new(ErrorCode::UnknownTopicOrPartition, format!("The topic '{name}' does not exist."))
 }
 
 fn invalid_partitions(message: String) -> ApiError {
@@ -473,13 +474,10 @@ fn check_assignment(image: &ClusterImage, assignment: &[Vec<BrokerId>]) -> Resul
     let invalid = |text: String| Err(invalid_assignment(text));
     let Some(first) = assignment.first() else { return invalid("it has no partitions".to_owned()) };
     for (index, replicas) in assignment.iter().enumerate() {
-        let distinct: BTreeSet<_> = replicas.iter().collect();
         if replicas.is_empty() {
             return invalid(format!("partition {index} has no replicas"));
         }
-        if distinct.len() != replicas.len() {
-            return invalid(format!("partition {index} names a broker twice"));
-        }
+        refusals::check_replicas(replicas, |id| image.knows(id))?;
         if replicas.len() != first.len() {
             let why = format!("partition {index} has {} replicas, others {}", replicas.len(), first.len());
             return invalid(why);

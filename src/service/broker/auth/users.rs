@@ -78,7 +78,10 @@ impl Auth {
                     CredentialChange::Delete(hash) => {
                         let name = Mechanism::Scram(*hash).name();
                         entries.remove(name).ok_or_else(|| {
-                            ApiError::new(ErrorCode::ResourceNotFound, "the user has no such credential")
+                            ApiError::new(
+                                ErrorCode::ResourceNotFound,
+                                "Attempt to delete a user credential that does not exist",
+                            )
                         })?;
                         if entries.get(PLAIN_ENTRY).is_some_and(|of_plain| of_plain == name) {
                             entries.remove(PLAIN_ENTRY);

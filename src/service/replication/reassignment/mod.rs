@@ -24,7 +24,7 @@ pub enum ReassignmentError {
     #[error("the partition does not exist")]
     NoPartition,
     /// There is nothing to cancel.
-    #[error("no reassignment is in progress")]
+    #[error("No partition reassignment is in progress.")]
     NotInProgress,
     /// Replicas that are being added are not in the ISR yet.
     #[error("replicas {missing:?} are not in sync yet")]
