@@ -56,9 +56,8 @@ test("a user needs no token, and sees what the ACLs allow", async () => {
   for (const group of ["shop", "payroll"]) await broker.run(`group seek ${group} --topic orders --topic salaries --to-latest --yes`);
   const page = await open(broker.url);
   await logIn(page, "ann", "password");
-  await sees(page, /Topics and Groups show what you may see$/);
-  await page.getByRole("link", { name: "Topics" }).click();
   await eventually(async () => assert.deepEqual(await column(page, "Topics"), ["orders"]));
+  assert.doesNotMatch(await page.locator("body").innerText(), /ACLs do not allow|Overview/);
   await page.getByRole("link", { name: "orders" }).click();
   await eventually(async () => assert.deepEqual(await column(page, "Consumer groups"), ["shop"]));
   await page.getByRole("link", { name: "shop" }).click();

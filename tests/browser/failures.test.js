@@ -98,10 +98,13 @@ test("with two of three brokers dead, every view shows what is known", async () 
   for (const id of [2, 3]) process.kill(cluster.pidOf(id), "SIGKILL");
   const page = await open(`${cluster.url}/#/topics`);
   await sees(page, /single\s+! 2 without leader/);
+  await sees(page, /orders\s+! 3 refusing writes/);
+  assert.match((await cluster.attempt("topic list")).out, /orders .* 3 refusing writes/);
+  assert.match((await cluster.attempt("topic describe orders")).out, /3 refusing writes with acks=all/);
   await page.goto(`${cluster.url}/#/topics/single/records`);
   await sees(page, /1 record\b.*has no leader.*value\s+single \d/s);
   await page.goto(`${cluster.url}/#/topics/orders`);
-  await sees(page, /Partitions.*not 2, 3.*retention.ms/s);
+  await sees(page, /acks=all are refused in 3 partitions.*Partitions.*not 2, 3.*retention.ms/s);
   await page.goto(`${cluster.url}/#/groups`);
   await sees(page, "reads-");
 });

@@ -30,6 +30,11 @@ fn records_are_found_and_shown_as_text() {
 }
 
 #[test]
+fn records_are_written_with_their_schemas() {
+    run(&["node", "--test-reporter=spec", "schemas.test.js"]);
+}
+
+#[test]
 fn token_logins_and_acls_hold() {
     run(&["node", "--test-reporter=spec", "access.test.js"]);
 }

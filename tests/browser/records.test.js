@@ -64,6 +64,18 @@ test("records are read from the end, an offset or a time, and by a word", async 
   await sees(page, '"yesterday" is not a position');
 });
 
+test("a word is found where JSON escapes it, and exactly", async () => {
+  await broker.run("topic create cities -p 1");
+  await broker.produce("cities", [{ value: '{"city": "Z\\u00fcrich"}' }, { value: "Zürichsee" }]);
+  const page = await open(`${broker.url}/#/topics/cities/records?word=Zürich`);
+  await sees(page, "2 records among 2");
+  for (const isExact of [true, false]) {
+    await page.getByLabel("Exact").setChecked(isExact);
+    await page.getByRole("button", { name: "Show" }).click();
+    await sees(page, isExact ? /1 record among 2.*city/s : "2 records among 2");
+  }
+});
+
 test("new records come by themselves when the view is live", async () => {
   const page = await open(`${broker.url}/#/topics/numbers/records?word=number+100`);
   await shows(page, [100]);
@@ -134,7 +146,7 @@ test("records are decoded with the schemas of a registry, and found by a field",
   const record = (/** @type {string} */ hex) => ({ value: { base64: Buffer.from(hex, "hex").toString("base64") } });
   await decoding.produce("customers", values.map(record));
   const page = await open(`${decoding.url}/#/topics/customers/records?from=start`);
-  await sees(page, /\{"name":"ann","id":9223372036854775807\} · schema 1.*00 00 00 00 09 ff\s+! not decoded: .*00 2a$/s);
+  await sees(page, /\{"name":"ann","id":9223372036854775807\} · schema 1.*00 00 00 00 09 ff\s+! not decoded: .*42 · int64$/s);
   await isReadable(page);
   await page.getByRole("searchbox").fill("id");
   await page.getByLabel("Field or header").fill("name");

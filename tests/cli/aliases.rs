@@ -20,6 +20,51 @@ fn options_of_kafkas_tools_work() {
 }
 
 #[test]
+fn short_options_of_kcat_work() {
+    let broker = Broker::start_ephemeral(&["--topic", "a:3"]);
+    let produced = broker.run_with(&["topic", "produce", "a", "-p", "2", "-K:"], "k:one\nk:two\n");
+    assert_eq!(produced.stderr, "produced 2 records to a\n");
+
+    let read =
+        broker.run(&["topic", "consume", "a", "-p", "1,2", "-c1", "-e", "--from=start", "-f", "%p %k %s"]);
+    assert!(read.stdout == "2 k one" && read.stderr.is_empty(), "{read:?}");
+}
+
+#[test]
+fn option_with_another_meaning_in_kcat_says_what_was_understood() {
+    let broker = Broker::start_ephemeral(&["--topic", "a:1"]);
+    let produced = broker.run_with(&["topic", "produce", "a", "-k", "user1"], "id=user1,n=1\n");
+    assert!(produced.code == 0 && produced.stderr.contains("-k is the separator"), "{produced:?}");
+
+    for (words, printed, said) in [
+        ("topic consume a --from start -e --format json", "json", "-o json"),
+        ("topic consume a -e", "", "--from start"),
+        ("topic consume a -e -g new", "", "--from start"),
+    ] {
+        let ended = broker.run(&words.split(' ').collect::<Vec<_>>());
+        assert!(
+            ended.code == 0 && ended.stdout == printed && ended.stderr.contains(said),
+            "{words}: {ended:?}"
+        );
+    }
+}
+
+#[test]
+fn idle_consumer_ends_after_the_last_record_and_commits_it() {
+    let broker = Broker::start_ephemeral(&["--topic", "a:1"]);
+    broker.run_with(&["topic", "produce", "a"], "one\ntwo\n").ok();
+    let read = |more: &[&str]| {
+        broker
+            .run(&[&["topic", "consume", "a", "--from", "start", "--idle-timeout", "1ms"], more].concat())
+            .ok()
+    };
+
+    assert_eq!(read(&[]), "one\ntwo\n");
+    assert_eq!(read(&["-g", "g"]), "one\ntwo\n");
+    assert_eq!(read(&["-g", "g"]), "");
+}
+
+#[test]
 fn wrong_option_names_the_right_one() {
     for (words, right) in [
         ("topic list --zookeeper z:2181", "'--bootstrap'"),
@@ -27,6 +72,11 @@ fn wrong_option_names_the_right_one() {
         ("topic consume a --property print.key=true", "'--format'"),
         ("topic produce a --property parse.key=true", "'--key-separator'"),
         ("topic create a --partitons 5", "'--partitions'"),
+        ("topic consume a -K :", "'--format'"),
+        ("topic consume a -o beginning", "'--from'"),
+        ("topic consume a -o -5", "'--from'"),
+        ("topic consume a --timeout-ms 5", "'--idle-timeout'"),
+        ("topic produce a -c 5", "'head -n N'"),
         ("topic --list", "'list'"),
     ] {
         let ended = run(&words.split(' ').collect::<Vec<_>>());

@@ -17,6 +17,7 @@ mod inputs;
 mod permissions;
 mod prune;
 mod replicas;
+mod schemas;
 mod snapshot;
 mod tiered;
 mod transactions;

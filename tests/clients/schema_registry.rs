@@ -1,4 +1,5 @@
-//! The command and the web UI decode the records of confluent-kafka's serializers, with the schemas of Apicurio Registry.
+//! The command and the web UI decode the records of confluent-kafka's serializers, with the schemas of Apicurio Registry. What the
+//! command encodes has the same bytes as theirs.
 //!
 //! The registry keeps its schemas in memory: `tests/setup/apicurio.sh` builds it without the module that stores them in a topic.
 
@@ -70,8 +71,22 @@ fn in_time(look: impl Fn() -> Value) -> Value {
     })
 }
 
+fn assert_encoded_as_first_record(broker: &Broker, url: &str, topic: &str, value: &str) {
+    let produce = ["topic", "produce", topic, "--encode", "--schema-registry", url, "--key", "first"];
+    let said = in_time(|| json!(broker.run_with(&produce, value).stderr));
+
+    let printed = broker.run(&["topic", "consume", topic, "--from", "start", "-e", "-o", "json"]).ok();
+    // Python's JSON has spaces.
+    let records: Vec<Value> =
+        printed.replace(' ', "").lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    assert_eq!(records.len(), 2, "{said}");
+    for part in ["key", "value"] {
+        assert_eq!(records[1][part], records[0][part], "{topic}");
+    }
+}
+
 #[test]
-fn records_of_all_three_serializers_are_decoded() {
+fn records_of_all_three_serializers_are_decoded_and_encoded_again() {
     if let Some(why) = missing() {
         return skip(&why);
     }
@@ -103,6 +118,10 @@ fn records_of_all_three_serializers_are_decoded() {
                 "{record}"
             );
         }
+    }
+
+    for (topic, value) in VALUES {
+        assert_encoded_as_first_record(&broker, &url, topic, value);
     }
 
     let printed = plain("unknown");

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::transactions::TransactionState;
 use crate::admin::prelude::*;
-use crate::schemas::{Content, Decoded, Decoder};
+use crate::schemas::{Content, Decoded, Decoder, Framed, Role, SchemaError};
 use crate::types::text::printable_bytes;
 
 /// A record to print, as `-o json` does, one a line. Fields are stable.
@@ -37,15 +37,26 @@ pub struct RecordView<'a> {
 impl RecordView<'_> {
     /// Decodes key and value with the schemas that they name.
     pub async fn decode(&mut self, decoder: &Decoder) {
-        self.key_decoded = decoder.decode(self.key.map_or(&[], |key| key.0)).await;
-        self.value_decoded = decoder.decode(self.value.map_or(&[], |value| value.0)).await;
+        if let Some(key) = self.framed(Role::Key) {
+            self.key_decoded = decoder.decode(key).await;
+        }
+        if let Some(value) = self.framed(Role::Value) {
+            self.value_decoded = decoder.decode(value).await;
+        }
+    }
+
+    /// The key or the value, if it names a schema.
+    pub fn framed(&self, role: Role) -> Option<Framed<'_>> {
+        let bytes = if role == Role::Key { self.key } else { self.value }?;
+        let header = self.headers.iter().rfind(|header| header.key.0 == role.header());
+        Framed::of(role, bytes.0, header.and_then(|header| Some(header.value?.0)))
     }
 
     /// The parts that name a schema and are not decoded, each with the reason.
-    pub fn decoding_errors(&self) -> impl Iterator<Item = (&'static str, &str)> {
-        let parts = [("key", &self.key_decoded), ("value", &self.value_decoded)];
+    pub fn decoding_errors(&self) -> impl Iterator<Item = (Role, &SchemaError)> {
+        let parts = [(Role::Key, &self.key_decoded), (Role::Value, &self.value_decoded)];
         parts.into_iter().filter_map(|(part, decoded)| match &decoded.as_ref()?.content {
-            Content::Error(why) => Some((part, why.as_str())),
+            Content::Error(why) => Some((part, why)),
             Content::Json(_) => None,
         })
     }
@@ -122,6 +133,14 @@ impl Pattern {
             pieces.push(Piece::Text(literal));
         }
         Ok(Self(pieces))
+    }
+
+    /// The text of a format that has no field, and so is the same for every record.
+    pub fn constant(&self) -> Option<&[u8]> {
+        match self.0.as_slice() {
+            [Piece::Text(text)] => Some(text),
+            _ => None,
+        }
     }
 
     /// Writes a record. Its bytes stay as they are, unless `out` is a terminal.

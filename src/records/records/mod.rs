@@ -16,3 +16,11 @@ pub mod runtime;
 pub mod search;
 pub mod segments;
 pub mod transactions;
+
+use crate::admin::{Error, ErrorKind};
+use crate::schemas::{Cause, SchemaError};
+
+fn registry_error(error: &SchemaError) -> Error {
+    let kind = if error.cause == Cause::Outage { ErrorKind::Temporary } else { ErrorKind::Failed };
+    Error::new(kind, &error.reason)
+}

@@ -8,6 +8,7 @@ use futures_util::future::LocalBoxFuture;
 use super::format::{Pattern, RecordView};
 use super::output::{Stdout, json_line};
 use super::reading::{Sink, TopicReader};
+use super::registry_error;
 use crate::admin::client::records::FETCH_BYTES_MAX;
 use crate::admin::prelude::*;
 use crate::schemas::Decoder;
@@ -29,17 +30,32 @@ pub struct Printer {
     pub bytes: u64,
 }
 
+impl Printer {
+    /// Why it has stopped before a record.
+    pub fn failure(&self) -> Option<&Error> {
+        self.decoding.as_ref()?.failure.as_ref()
+    }
+}
+
 impl Sink for Printer {
     const RESPONSE_BYTES: i32 = FETCH_BYTES_MAX;
 
     fn is_full(&self) -> bool {
-        self.left == 0
+        self.left == 0 || self.has_refused()
+    }
+
+    fn has_refused(&self) -> bool {
+        self.failure().is_some()
     }
 
     async fn take(&mut self, mut record: RecordView<'_>) -> Outcome {
         if let Some(decoding) = &mut self.decoding {
             decoding.decode(&mut record).await;
         }
+        if self.has_refused() {
+            return Ok(());
+        }
+
         match &self.pattern {
             Some(pattern) => pattern.write(&record, self.is_terminal, &mut self.out)?,
             None => json_line(&record, &mut self.out)?,
@@ -68,22 +84,40 @@ pub struct Decoding {
     decoder: Decoder,
     warn: fn(&str),
     warned: BTreeSet<String>,
+    /// Whether it stops at a record whose schema it cannot get because of the registry.
+    needs_registry: bool,
+    failure: Option<Error>,
 }
 
 impl Decoding {
     pub fn new(decoder: Decoder, warn: fn(&str)) -> Self {
-        Self { decoder, warn, warned: BTreeSet::new() }
+        Self { decoder, warn, warned: BTreeSet::new(), needs_registry: false, failure: None }
+    }
+
+    /// A group commits what is printed, and would never come back to a record that was printed in hex.
+    pub fn for_group(self) -> Self {
+        Self { needs_registry: true, ..self }
     }
 
     /// Decodes a record. Each reason why that fails is reported once.
     async fn decode(&mut self, record: &mut RecordView<'_>) {
         record.decode(&self.decoder).await;
-        for (part, why) in record.decoding_errors() {
-            if self.warned.len() < WARNINGS_MAX && self.warned.insert(why.to_owned()) {
-                let RecordView { topic, partition, offset, .. } = &record;
-                (self.warn)(&format!(
-                    "the {part} at offset {offset} of {topic}-{partition} is not decoded: {why}"
-                ));
+        for (part, error) in record.decoding_errors() {
+            let RecordView { topic, partition, offset, .. } = &record;
+            let cause = format!(
+                "the {part} at offset {offset} of {topic}-{partition} is not decoded: {}",
+                error.reason
+            );
+            if self.needs_registry && error.cause.is_of_registry() {
+                let failure = Error { cause, ..registry_error(error) };
+                self.failure = Some(
+                    failure.help("this record is not committed: repeat the command when the registry works"),
+                );
+                return;
+            }
+
+            if self.warned.len() < WARNINGS_MAX && self.warned.insert(error.reason.clone()) {
+                (self.warn)(&cause);
             }
         }
     }

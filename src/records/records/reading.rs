@@ -31,6 +31,11 @@ pub trait Sink {
     /// Whether it takes no more records.
     fn is_full(&self) -> bool;
 
+    /// Whether it has not taken the last record, which therefore stays unread. It is then full.
+    fn has_refused(&self) -> bool {
+        false
+    }
+
     /// Whether it leaves out the record at this offset, which has `bytes` without compression.
     fn skips(&mut self, _partition: i32, _offset: i64, _bytes: usize) -> bool {
         false
@@ -261,6 +266,9 @@ impl<S: Sink> TopicReader<S> {
                 value_decoded: None,
             };
             self.sink.take(shown).await?;
+            if self.sink.has_refused() {
+                return Ok(Some(offset));
+            }
         }
         Ok(None)
     }

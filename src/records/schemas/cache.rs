@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
-use super::Schema;
+use super::{Loaded, SchemaError, SchemaId};
 use crate::types::clock::Clock;
 
 /// How long a failure is repeated without asking the registry.
@@ -17,7 +17,7 @@ pub const IDS_MAX: usize = 1000;
 const BYTES_MAX: usize = 4 << 20;
 
 /// This is empty while the schema is being loaded.
-type Entry = Arc<OnceCell<Result<Arc<Schema>, Failure>>>;
+type Entry = Arc<OnceCell<Result<Arc<Loaded>, Failure>>>;
 
 #[derive(Default)]
 pub struct Cache {
@@ -27,24 +27,24 @@ pub struct Cache {
 
 #[derive(Default)]
 struct State {
-    entries: HashMap<u32, Entry>,
+    entries: HashMap<SchemaId, Entry>,
     bytes: usize,
     /// This holds for all ids, so that a page with many of them waits only once.
     outage: Option<Failure>,
 }
 
 struct Failure {
-    reason: String,
+    reason: SchemaError,
     until: Duration,
 }
 
 impl Cache {
     /// Of concurrent callers with the same id, only one runs its `load`.
-    pub async fn get_or_load(
+    pub(super) async fn get_or_load(
         &self,
-        id: u32,
-        load: impl Future<Output = Result<Arc<Schema>, String>>,
-    ) -> Result<Arc<Schema>, String> {
+        id: SchemaId,
+        load: impl Future<Output = Result<Arc<Loaded>, SchemaError>>,
+    ) -> Result<Arc<Loaded>, SchemaError> {
         let entry = self.entry(id);
         let result = entry.get_or_init(|| async { load.await.map_err(|reason| self.failure(reason)) }).await;
         result.as_ref().map(Arc::clone).map_err(|failure| failure.reason.clone())
@@ -56,16 +56,16 @@ impl Cache {
     }
 
     /// Why the registry was not available a moment ago.
-    pub fn outage(&self) -> Option<String> {
+    pub fn outage(&self) -> Option<SchemaError> {
         let state = self.state.lock();
         state.outage.as_ref().filter(|outage| !self.is_over(outage)).map(|outage| outage.reason.clone())
     }
 
-    pub fn note_outage(&self, reason: String) {
+    pub fn note_outage(&self, reason: SchemaError) {
         self.state.lock().outage = Some(self.failure(reason));
     }
 
-    fn entry(&self, id: u32) -> Entry {
+    fn entry(&self, id: SchemaId) -> Entry {
         let mut state = self.state.lock();
         if !state.entries.contains_key(&id) && (state.entries.len() >= IDS_MAX || state.bytes > BYTES_MAX) {
             state.entries.clear();
@@ -78,7 +78,7 @@ impl Cache {
         Arc::clone(entry)
     }
 
-    fn failure(&self, reason: String) -> Failure {
+    fn failure(&self, reason: SchemaError) -> Failure {
         Failure { reason, until: self.clock.elapsed() + FAILURE_KEPT }
     }
 

@@ -10,7 +10,7 @@ const BYTES_MAX: usize = 8 << 20;
 /// Readers of JSON have limits too; that of `serde_json` is 128.
 pub const DEPTH_MAX: usize = 64;
 /// The most bits and decimal places of a number. The time to print it grows faster than its length.
-const DECIMAL_MAX: u64 = 1024;
+pub const DECIMAL_MAX: u64 = 1024;
 
 #[derive(Default)]
 pub struct JsonWriter {

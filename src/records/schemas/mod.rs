@@ -1,19 +1,25 @@
-//! Shows Avro, Protobuf and JSON records as JSON, with the schemas of a registry that has Confluent's API.
+//! Shows Avro, Protobuf and JSON records as JSON and makes them of JSON, with the schemas of a registry that has Confluent's API.
 //!
 //! This runs in the broker's process, and any client may have written the records and the schemas. So sizes, depths and times have limits,
 //! and whatever exceeds one is an error of that record alone.
 //!
+//! - [`wire`] finds the id of a schema in a record
 //! - [`registry`] fetches a schema with its references, and [`cache`] keeps the result
 //! - [`avro`] and [`protobuf`] parse schemas and decode records, on the threads of [`workers`]
 //! - [`json`] writes the result
+//! - [`encoder`] goes the other way: [`input`] reads JSON, and [`json_schema`] checks it
 
 mod avro;
 mod cache;
+mod encoder;
+mod input;
 mod json;
+mod json_schema;
 mod protobuf;
 mod registry;
 #[cfg(test)]
 mod tests;
+mod wire;
 mod workers;
 
 use std::fmt;
@@ -23,18 +29,22 @@ use std::time::Duration;
 
 use serde::Serialize;
 use serde_json::value::RawValue;
-use tokio::time::{Instant, timeout_at};
+use tokio::sync::OnceCell;
+use tokio::time::timeout;
 
 use crate::security::Secret;
-use crate::security::http::FetchError;
 use avro::AvroSchema;
 use cache::Cache;
 use json::JsonWriter;
+use json_schema::JsonSchema;
 use protobuf::ProtobufSchema;
-use registry::{Format, Registry, Sources};
+use registry::{Format, Purpose, Registry, Response, Sources};
 
-/// The time to fetch and parse a schema with its references.
-const SCHEMA_TIMEOUT: Duration = Duration::from_secs(2);
+pub use encoder::Encoder;
+pub use wire::{Framed, Role, SchemaId};
+
+/// The time to fetch the references of a schema and to parse it. The web UI waits 20 s for a response.
+const SCHEMA_TIMEOUT: Duration = Duration::from_secs(14);
 /// The largest key or value that is decoded.
 const RECORD_BYTES_MAX: usize = 4 << 20;
 /// The longest name in a schema. The parsers copy the name of a scope for everything in it.
@@ -64,7 +74,8 @@ impl fmt::Debug for RegistrySettings {
 /// A key or value that names a schema.
 #[derive(Debug, Clone, Serialize)]
 pub struct Decoded {
-    pub schema_id: u32,
+    #[serde(flatten)]
+    pub id: SchemaId,
     #[serde(flatten)]
     pub content: Content,
 }
@@ -76,7 +87,39 @@ pub enum Content {
     /// One line of compact JSON.
     Json(Box<RawValue>),
     /// Why the bytes cannot be decoded.
-    Error(String),
+    Error(SchemaError),
+}
+
+/// Why a schema or a record cannot be used. In JSON it is the reason alone.
+#[derive(Debug, Clone, Serialize)]
+#[serde(transparent)]
+pub struct SchemaError {
+    pub reason: String,
+    #[serde(skip)]
+    pub cause: Cause,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Cause {
+    /// The record or its schema is malformed, or beyond a limit.
+    Data,
+    /// The registry does not have the schema.
+    NotFound,
+    /// The login, the certificate or the URL of the registry is wrong.
+    Refused,
+    /// The registry does not respond in time.
+    Outage,
+}
+
+impl Cause {
+    /// Whether the record may be right, and can be decoded once the registry works.
+    pub const fn is_of_registry(self) -> bool {
+        matches!(self, Self::Refused | Self::Outage)
+    }
+
+    const fn error(self, reason: String) -> SchemaError {
+        SchemaError { reason, cause: self }
+    }
 }
 
 /// Decodes records with the schemas of one registry. Concurrent requests share it.
@@ -92,56 +135,116 @@ impl Decoder {
         Ok(Self { registry: Registry::new(settings)?, cache: Cache::default(), timeout: SCHEMA_TIMEOUT })
     }
 
-    /// `None` if the bytes do not begin as Confluent's wire format does: with 0 and the four bytes of a schema's id. No
-    /// schema has the id 0, but every small number of Java's `LongSerializer` begins so.
-    pub async fn decode(&self, bytes: &[u8]) -> Option<Decoded> {
-        let (id, payload) = bytes.strip_prefix(&[0])?.split_first_chunk()?;
-        let schema_id = Some(u32::from_be_bytes(*id)).filter(|id| *id > 0)?;
-        let content = self.json_of(schema_id, payload).await.map_or_else(Content::Error, Content::Json);
-        Some(Decoded { schema_id, content })
-    }
-
-    async fn json_of(&self, id: u32, payload: &[u8]) -> Result<Box<RawValue>, String> {
-        if payload.len() > RECORD_BYTES_MAX {
-            return Err(format!("more than {RECORD_BYTES_MAX} bytes are not decoded"));
+    /// `None` for a key that turns out to be an integer.
+    pub async fn decode(&self, framed: Framed<'_>) -> Option<Decoded> {
+        let json = self.json_of(framed).await;
+        let is_integer = match &json {
+            _ if !framed.may_be_integer => false,
+            Ok(_) => self.is_only_for_values(framed.id).await,
+            Err(error) => !error.cause.is_of_registry(),
+        };
+        if is_integer {
+            return None;
         }
-        let schema = self.cache.get_or_load(id, self.load(id)).await?;
-        let payload = payload.to_vec();
-        let json = workers::DECODERS.run(move || schema.decode(&payload)).await;
-        json.map_err(|reason| format!("cannot decode with schema {id}: {reason}"))
+
+        Some(Decoded { id: framed.id, content: json.map_or_else(Content::Error, Content::Json) })
     }
 
-    async fn load(&self, id: u32) -> Result<Arc<Schema>, String> {
-        let deadline = Instant::now() + self.timeout;
-        let sources = self.fetch(id, deadline).await?;
-        self.cache.count(sources.bytes());
-        let parsed = timeout_at(deadline, workers::PARSERS.run(move || Schema::parse(&sources))).await;
-        let parsed = parsed.unwrap_or_else(|_| Err(format!("it takes more than {:?}", self.timeout)));
-        parsed.map(Arc::new).map_err(|reason| format!("cannot parse schema {id}: {reason}"))
+    /// The encoder for the latest schema of a subject, which is not cached. `None` if the registry has no such subject.
+    pub async fn encoder(
+        &self,
+        subject: &str,
+        message: Option<&str>,
+    ) -> Result<Option<Encoder>, SchemaError> {
+        let what = format!("the schema of subject {subject:?}");
+        let latest = match self.registry.latest(subject).await {
+            Ok(latest) => latest,
+            Err(error) if error.cause == Cause::NotFound => return Ok(None),
+            Err(error) => return Err(self.fetch_failed(&what, error)),
+        };
+
+        let schema_id = latest.id.ok_or_else(|| Cause::Refused.error(format!("{what} has no id")))?;
+        let schema = Arc::new(self.parse(&what, latest, Purpose::Encoding).await?);
+        if message.is_some() && !matches!(*schema, Schema::Protobuf(_)) {
+            return Err(Cause::Data.error(format!("{what} is not Protobuf, so it has no messages")));
+        }
+        Ok(Some(Encoder {
+            subject: subject.to_owned(),
+            schema_id,
+            schema,
+            message: message.map(str::to_owned),
+        }))
     }
 
-    async fn fetch(&self, id: u32, deadline: Instant) -> Result<Sources, String> {
+    async fn json_of(&self, framed: Framed<'_>) -> Result<Box<RawValue>, SchemaError> {
+        let id = framed.id;
+        if framed.indexes.len() + framed.payload.len() > RECORD_BYTES_MAX {
+            return Err(Cause::Data.error(format!("more than {RECORD_BYTES_MAX} bytes are not decoded")));
+        }
+
+        let loaded = self.cache.get_or_load(id, self.load(id)).await?;
+        let payload = [framed.indexes, framed.payload].concat();
+        let json = workers::DECODERS.run(move || loaded.schema.decode(&payload)).await;
+        json.map_err(|reason| Cause::Data.error(format!("cannot decode with schema {id}: {reason}")))
+    }
+
+    /// The last three bytes of an integer can fit the schema of some topic's values by chance.
+    async fn is_only_for_values(&self, id: SchemaId) -> bool {
+        let Ok(loaded) = self.cache.get_or_load(id, self.load(id)).await else { return false };
+        let ask = || async {
+            let subjects = self.registry.subjects_of(id).await;
+            !subjects.is_empty() && subjects.iter().all(|subject| subject.ends_with("-value"))
+        };
+        *loaded.is_only_for_values.get_or_init(ask).await
+    }
+
+    async fn load(&self, id: SchemaId) -> Result<Arc<Loaded>, SchemaError> {
         self.cache.outage().map_or(Ok(()), Err)?;
-        let late = |_| Err(FetchError::Temporary(format!("no response within {:?}", self.timeout)));
-        match timeout_at(deadline, self.registry.sources(id)).await.unwrap_or_else(late) {
-            Ok(sources) => Ok(sources),
-            Err(FetchError::Permanent(reason)) => {
-                Err(format!("cannot fetch schema {id}: {}", short(&reason)))
-            }
-            Err(FetchError::Temporary(reason)) => {
-                let reason = format!("the schema registry is not available: {}", short(&reason));
-                self.cache.note_outage(reason.clone());
-                Err(reason)
-            }
-        }
+
+        let what = format!("schema {id}");
+        let root = self.registry.by_id(id).await.map_err(|error| self.fetch_failed(&what, error))?;
+        let schema = self.parse(&what, root, Purpose::Decoding).await?;
+        Ok(Arc::new(Loaded { schema, is_only_for_values: OnceCell::new() }))
     }
+
+    /// Parses a schema with its references. If that takes too long, other schemas are still fetched.
+    async fn parse(&self, what: &str, root: Response, purpose: Purpose) -> Result<Schema, SchemaError> {
+        let parsed = async {
+            let sources =
+                self.registry.sources(root, purpose).await.map_err(|error| self.fetch_failed(what, error))?;
+            if purpose == Purpose::Decoding {
+                self.cache.count(sources.bytes());
+            }
+
+            let parsed = workers::PARSERS.run(move || Schema::parse(&sources)).await;
+            parsed.map_err(|reason| Cause::Data.error(format!("cannot parse {what}: {reason}")))
+        };
+        let late =
+            |_| Cause::Outage.error(format!("cannot load {what}: it takes more than {:?}", self.timeout));
+        timeout(self.timeout, parsed).await.map_err(late)?
+    }
+
+    fn fetch_failed(&self, what: &str, error: SchemaError) -> SchemaError {
+        if error.cause == Cause::Outage {
+            self.cache.note_outage(error.clone());
+            return error;
+        }
+        error.cause.error(format!("cannot fetch {what}: {}", error.reason))
+    }
+}
+
+/// A schema in the cache.
+struct Loaded {
+    schema: Schema,
+    /// This is empty until a key that may be an integer names the schema.
+    is_only_for_values: OnceCell<bool>,
 }
 
 enum Schema {
     Avro(Box<AvroSchema>),
     Protobuf(ProtobufSchema),
     /// The record is JSON already. It is shown even if its schema does not allow it.
-    Json,
+    Json(JsonSchema),
 }
 
 impl Schema {
@@ -149,7 +252,7 @@ impl Schema {
         Ok(match sources.format {
             Format::Avro => Self::Avro(Box::new(AvroSchema::parse(sources)?)),
             Format::Protobuf => Self::Protobuf(ProtobufSchema::parse(sources)?),
-            Format::Json => Self::Json,
+            Format::Json => Self::Json(JsonSchema::parse(sources)?),
         })
     }
 
@@ -158,7 +261,7 @@ impl Schema {
         match self {
             Self::Avro(schema) => schema.decode(payload, &mut json)?,
             Self::Protobuf(schema) => schema.decode(payload, &mut json)?,
-            Self::Json => json.compact(payload)?,
+            Self::Json(_) => json.compact(payload)?,
         }
         json.finish()
     }

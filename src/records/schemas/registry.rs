@@ -1,12 +1,14 @@
 //! Fetches a schema and those that it refers to, with Confluent's API.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use hyper::Uri;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use serde::Deserialize;
 
-use super::RegistrySettings;
+use super::{Cause, RegistrySettings, SchemaError, SchemaId, short};
 use crate::security::Secret;
 use crate::security::client::{ClientSecurity, ClientSettings};
 use crate::security::http::{FetchError, HttpClient};
@@ -16,6 +18,10 @@ use crate::security::tls::{Pem, TlsSettings};
 pub const REFERENCES_MAX: usize = 100;
 /// The most text of a schema with its references.
 const BYTES_MAX: usize = 1 << 20;
+/// The most requests for one schema at a time.
+const CONCURRENT_MAX: usize = 8;
+/// The time for one response.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const CA_SETTING: &str = "schema.registry.ssl.truststore.location (--schema-registry-ca)";
 const LOGIN_SETTING: &str =
     "schema.registry.basic.auth.user.info (KETCD_SCHEMA_REGISTRY_BASIC_AUTH_USER_INFO)";
@@ -31,9 +37,17 @@ pub enum Format {
     Json,
 }
 
+/// Encoding needs more of a schema, and what decoding does not need must not make it fail.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    Decoding,
+    Encoding,
+}
+
 /// The texts of a schema.
 pub struct Sources {
     pub format: Format,
+    pub purpose: Purpose,
     /// Names and texts. Each comes after those that it refers to, so the schema itself is the last.
     pub files: Vec<(String, String)>,
 }
@@ -46,13 +60,23 @@ impl Sources {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Response {
+pub struct Response {
+    /// Only the version of a subject has it.
+    pub id: Option<u32>,
+    #[serde(skip)]
+    bytes: usize,
     schema: String,
     schema_type: Option<Format>,
     references: Option<Vec<Reference>>,
 }
 
-#[derive(Deserialize)]
+impl Response {
+    fn references(&self) -> impl Iterator<Item = (String, Reference)> {
+        self.references.iter().flatten().map(|reference| (reference.name.clone(), reference.clone()))
+    }
+}
+
+#[derive(Clone, Deserialize)]
 struct Reference {
     name: String,
     subject: String,
@@ -63,6 +87,7 @@ pub struct Registry {
     /// This has no login and no slash at its end.
     url: String,
     client: HttpClient,
+    pub timeout: Duration,
 }
 
 impl Registry {
@@ -82,51 +107,129 @@ impl Registry {
         }
         let login = settings.login.clone().or(login);
         let client = HttpClient { tls, login, ca_setting: CA_SETTING, login_setting: Some(LOGIN_SETTING) };
-        Ok(Self { url: url.trim_end_matches('/').to_owned(), client })
+        Ok(Self { url: url.trim_end_matches('/').to_owned(), client, timeout: RESPONSE_TIMEOUT })
     }
 
-    pub async fn sources(&self, id: u32) -> Result<Sources, FetchError> {
-        let mut bytes = 0;
-        let root = self.get(&format!("schemas/ids/{id}"), &mut bytes).await?;
-        let mut sources = Sources { format: root.schema_type.unwrap_or_default(), files: Vec::new() };
-        if sources.format == Format::Json {
-            return Ok(sources);
+    pub async fn by_id(&self, id: SchemaId) -> Result<Response, SchemaError> {
+        self.schema(match id {
+            SchemaId::Number(number) => format!("schemas/ids/{number}"),
+            SchemaId::Guid(guid) => format!("schemas/guids/{guid}"),
+        })
+        .await
+    }
+
+    pub async fn latest(&self, subject: &str) -> Result<Response, SchemaError> {
+        self.schema(format!("subjects/{}/versions/latest", utf8_percent_encode(subject, ESCAPED))).await
+    }
+
+    /// The subjects that have this schema. Not every registry tells them.
+    pub async fn subjects_of(&self, id: SchemaId) -> Vec<String> {
+        #[derive(Deserialize)]
+        struct Version {
+            subject: String,
         }
-        // Each name is fetched once, which also ends a cycle.
-        let mut seen = HashSet::new();
-        let mut open = vec![(format!("schema-{id}"), root)];
-        while let Some((_, last)) = open.last_mut() {
-            let Some(reference) = last.references.as_mut().and_then(Vec::pop) else {
-                sources.files.extend(open.pop().map(|(name, response)| (name, response.schema)));
-                continue;
-            };
-            if seen.insert(reference.name.clone()) {
-                if seen.len() > REFERENCES_MAX {
-                    return Err(FetchError::Permanent(format!(
-                        "it has more than {REFERENCES_MAX} references"
-                    )));
-                }
-                let subject = utf8_percent_encode(&reference.subject, ESCAPED);
-                let path = format!("subjects/{subject}/versions/{}", reference.version);
-                open.push((reference.name, self.get(&path, &mut bytes).await?));
-            }
+
+        let body = self.get(&format!("schemas/ids/{id}/versions?deleted=true")).await.unwrap_or_default();
+        let versions: Vec<Version> = serde_json::from_slice(&body).unwrap_or_default();
+        versions.into_iter().map(|version| version.subject).collect()
+    }
+
+    /// Adds the references to a schema.
+    pub async fn sources(&self, root: Response, purpose: Purpose) -> Result<Sources, SchemaError> {
+        let mut sources =
+            Sources { format: root.schema_type.unwrap_or_default(), purpose, files: Vec::new() };
+        if sources.format != Format::Json || purpose == Purpose::Encoding {
+            let mut referred = self.referred_by(&root).await?;
+            add_in_order("ketcd-schema".to_owned(), root, &mut referred, &mut sources.files);
         }
         Ok(sources)
     }
 
-    /// `bytes` is the sum of the responses for one schema.
-    async fn get(&self, path: &str, bytes: &mut usize) -> Result<Response, FetchError> {
-        let failure = |reason: String| FetchError::Permanent(format!("{reason} (GET /{path})"));
-        let body = self.client.get(&format!("{}/{path}", self.url)).await.map_err(|error| match error {
-            FetchError::Permanent(reason) => failure(reason),
-            temporary => temporary,
-        })?;
-        *bytes += body.len();
-        if *bytes > BYTES_MAX {
-            return Err(failure(format!("with its references it has more than {BYTES_MAX} bytes")));
+    /// Each name is fetched once, which also ends a cycle.
+    async fn referred_by(&self, root: &Response) -> Result<HashMap<String, Response>, SchemaError> {
+        let mut fetched = HashMap::new();
+        let mut wanted: BTreeMap<_, _> = root.references().collect();
+        let mut bytes = root.bytes;
+        while !wanted.is_empty() {
+            if fetched.len() + wanted.len() > REFERENCES_MAX {
+                return Err(Cause::Data.error(format!("it has more than {REFERENCES_MAX} references")));
+            }
+
+            let next: Vec<Reference> = wanted.values().take(CONCURRENT_MAX).cloned().collect();
+            let requests: Vec<_> = next.iter().map(|reference| self.schema(path_of(reference))).collect();
+            let responses = try_join_all(requests).await?;
+            for (reference, response) in next.into_iter().zip(responses) {
+                bytes += response.bytes;
+                wanted.extend(response.references());
+                fetched.insert(reference.name, response);
+            }
+            wanted.retain(|name, _| !fetched.contains_key(name));
+
+            if bytes > BYTES_MAX {
+                return Err(
+                    Cause::Data.error(format!("with its references it has more than {BYTES_MAX} bytes"))
+                );
+            }
         }
-        serde_json::from_slice(&body).map_err(|error| failure(format!("the response is no schema: {error}")))
+        Ok(fetched)
     }
+
+    async fn schema(&self, path: String) -> Result<Response, SchemaError> {
+        let body = self.get(&path).await?;
+        match serde_json::from_slice(&body) {
+            Ok(response) => Ok(Response { bytes: body.len(), ..response }),
+            Err(error) => {
+                Err(Cause::Refused.error(short(&format!("the response is no schema: {error} (GET /{path})"))))
+            }
+        }
+    }
+
+    async fn get(&self, path: &str) -> Result<Vec<u8>, SchemaError> {
+        let url = format!("{}/{path}", self.url);
+        let late = |_| Err(FetchError::Temporary(format!("no response within {:?}", self.timeout)));
+        let body = tokio::time::timeout(self.timeout, self.client.get(&url)).await.unwrap_or_else(late);
+
+        body.map_err(|error| match error {
+            FetchError::Temporary(reason) => {
+                Cause::Outage.error(format!("the schema registry is not available: {}", short(&reason)))
+            }
+            FetchError::Permanent(reason) => {
+                cause_of(&reason).error(short(&format!("{reason} (GET /{path})")))
+            }
+        })
+    }
+}
+
+/// The HTTP client tells its permanent errors apart only by their text.
+fn cause_of(reason: &str) -> Cause {
+    if reason.starts_with("status 404") {
+        Cause::NotFound
+    } else if reason.starts_with("the response has more than") {
+        Cause::Data
+    } else {
+        Cause::Refused
+    }
+}
+
+/// Records outlive a version that was soft-deleted.
+fn path_of(reference: &Reference) -> String {
+    let subject = utf8_percent_encode(&reference.subject, ESCAPED);
+    format!("subjects/{subject}/versions/{}?deleted=true", reference.version)
+}
+
+/// Adds a file after those that it refers to.
+fn add_in_order(
+    name: String,
+    file: Response,
+    left: &mut HashMap<String, Response>,
+    files: &mut Vec<(String, String)>,
+) {
+    for reference in file.references.into_iter().flatten() {
+        if let Some(referred) = left.remove(&reference.name) {
+            add_in_order(reference.name, referred, left, files);
+        }
+    }
+    files.push((name, file.schema));
 }
 
 /// The URL without `USER:PASSWORD@`, and that login. The last `@` ends it, because people do not escape their passwords.

@@ -34,7 +34,14 @@ impl Workers {
         work: impl FnOnce() -> anyhow::Result<T> + Send + 'static,
     ) -> Result<T, String> {
         let runtime = self.0.as_ref().map_err(ToString::to_string)?;
-        let task = runtime.spawn_blocking(|| work().map_err(|error| super::short(&error.to_string())));
+        let task = runtime.spawn_blocking(|| work().map_err(|error| super::short(&reason(&error))));
         AbortOnDropHandle::new(task).await.map_err(|error| super::short(&error.to_string()))?
     }
+}
+
+/// The error after its contexts. Some errors of the libraries have the text of their source already.
+fn reason(error: &anyhow::Error) -> String {
+    let mut parts: Vec<String> = error.chain().map(ToString::to_string).collect();
+    parts.dedup_by(|source, outer| source.contains(' ') && outer.contains(source.as_str()));
+    parts.join(": ")
 }

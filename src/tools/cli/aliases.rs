@@ -1,4 +1,4 @@
-//! The option names of Kafka's tools and kcat. Each is accepted as an alias, or the error names the right option.
+//! The option names of Kafka's tools, kcat and rpk. Each is accepted as an alias, or the error names the right option.
 
 use std::ffi::OsString;
 
@@ -8,7 +8,7 @@ use clap::{Arg, Command};
 /// Other names of options.
 const ALIASES: &[(&str, &[&str])] = &[
     ("bootstrap", &["bootstrap-server", "bootstrap-servers", "broker-list", "brokers"]),
-    ("count", &["max-messages"]),
+    ("count", &["max-messages", "num"]),
     ("replication-factor", &["replicas"]),
     ("command-config", &["consumer.config", "producer.config"]),
 ];
@@ -18,6 +18,7 @@ const NEAREST: &[(&str, &str)] = &[
     ("--zookeeper", "bootstrap"),
     ("--bootstrap-controller", "bootstrap"),
     ("--offset", "from"),
+    ("--timeout-ms", "idle-timeout"),
     ("--timeout-ms", "timeout"),
     ("--property", "format"),
     ("--property", "key-separator"),
@@ -27,6 +28,16 @@ const NEAREST: &[(&str, &str)] = &[
     ("--add-config", "config"),
     ("--force", "yes"),
     ("--execute", "yes"),
+    ("-K", "format"),
+    ("-D", "format"),
+    ("-J", "output"),
+    ("-G", "group"),
+    ("-l", "file"),
+    ("-r", "schema-registry"),
+    ("-s", "decode"),
+    ("--partitions", "partition"),
+    ("--use-schema-registry", "decode"),
+    ("--schema-id", "encode"),
 ];
 
 /// Options for what some commands take as an argument, by its name in the help.
@@ -83,7 +94,23 @@ pub fn with_hint(root: &Command, arguments: &[OsString], mut error: clap::Error)
         error.remove(ContextKind::Suggested);
         error.insert(ContextKind::SuggestedArg, ContextValue::String(format!("--{ours}")));
     }
+    if let Some(tip) = tip(&error, has) {
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+    }
     error
+}
+
+/// Explains the options of kcat and rpk for which another name is no answer.
+fn tip(error: &clap::Error, has: impl Fn(&str) -> bool) -> Option<&'static str> {
+    let option = error.get(ContextKind::InvalidArg)?.to_string();
+    let is_negative_number = option.parse::<i64>().is_ok();
+    if has("exit-at-end") && (option.starts_with("--output ") || is_negative_number) {
+        Some("-o is the format of the output; '--from' says where to start")
+    } else if has("key-separator") && option == "-c" {
+        Some("each line of stdin or of '--file' is a record; 'head -n N' limits their number")
+    } else {
+        None
+    }
 }
 
 fn unknown_option(error: &clap::Error) -> Option<&str> {

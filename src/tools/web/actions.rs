@@ -30,7 +30,8 @@ pub fn routes() -> Router<Arc<WebState>> {
 async fn produce(visitor: Visitor, Json(record): Json<Record>) -> ApiResult {
     visitor.may_act()?;
     visitor.may(Operation::Write, ResourceType::Topic, &record.topic)?;
-    respond(visitor, async move |cluster| record.send(cluster).await).await
+    let registry = visitor.web.decoder(visitor.broker.broker_config());
+    respond(visitor, async move |cluster| record.send(cluster, &registry).await).await
 }
 
 #[derive(Deserialize)]

@@ -95,7 +95,7 @@ async fn about_brokers<T: Serialize>(
     visitor: Visitor,
     question: impl AsyncFnOnce(&mut Cluster) -> Outcome<T> + Send + 'static,
 ) -> ApiResult {
-    visitor.may(Operation::DescribeConfigs, ResourceType::Cluster, CLUSTER)?;
+    visitor.may_see_brokers()?;
     respond(visitor, question).await
 }
 

@@ -37,13 +37,22 @@ struct Access {
     offers_login: bool,
     /// Whether the visitor may change something.
     actions: bool,
+    /// Whether the visitor may see the brokers and the health.
+    overview: bool,
 }
 
 async fn describe(visitor: Visitor) -> Json<Access> {
     let (keys, actions) = (visitor.broker.broker_config(), visitor.may_act().is_ok());
     let gives_more = visitor.is_known("").is_err() || keys.admin_actions_enable && !actions;
     let offers_login = gives_more && why_no_login(keys, visitor.address).is_none();
-    Json(Access { records: visitor.record_access(), logged_in_as: visitor.user, offers_login, actions })
+    let overview = visitor.may_see_brokers().is_ok();
+    Json(Access {
+        records: visitor.record_access(),
+        logged_in_as: visitor.user,
+        offers_login,
+        actions,
+        overview,
+    })
 }
 
 #[derive(Deserialize)]

@@ -24,6 +24,9 @@ pub struct Search {
     from: Option<String>,
     /// Part of a key, a header or a value, in upper or lower case.
     word: Option<String>,
+    /// The word is all of a key, a header, a value or a field, and its case counts.
+    #[serde(default)]
+    exact: bool,
     #[serde(default, rename = "in")]
     part: Part,
     /// The header, or the field of JSON, that must have the word.
@@ -65,7 +68,7 @@ impl Search {
     pub async fn run(self, cluster: &mut Cluster, decoder: Option<Arc<Decoder>>) -> Outcome<Found> {
         let (from, mut next, mut previous) =
             (self.start()?, offsets(self.next.as_deref())?, offsets(self.previous.as_deref())?);
-        let filter = Filter::new(self.word.as_deref(), self.part, self.name.clone())?;
+        let filter = Filter::new(self.word.as_deref(), self.part, self.name.clone(), self.exact)?;
         let topic = self.partitions(cluster).await?;
         let (positions, failed) = positions(cluster, &topic, from.unwrap_or(Start::End)).await;
         let direction =

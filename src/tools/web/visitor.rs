@@ -13,7 +13,7 @@ use crate::admin::prelude::*;
 use crate::broker::Broker;
 use crate::broker::auth::users;
 use crate::config::BrokerConfig;
-use crate::security::authorizer::{Operation, ResourceType};
+use crate::security::authorizer::{CLUSTER, Operation, ResourceType};
 use crate::security::sasl::Mechanism;
 use crate::security::sasl::login::Login;
 use crate::security::{Principal, Secret};
@@ -93,6 +93,10 @@ impl Visitor {
             _ => format!("{wanted} {name:?}"),
         };
         Err(Failure::new(StatusCode::FORBIDDEN, format!("the ACLs do not allow user {user:?} to {wanted}")))
+    }
+
+    pub fn may_see_brokers(&self) -> Result<(), Failure> {
+        self.may(Operation::DescribeConfigs, ResourceType::Cluster, CLUSTER)
     }
 
     /// Fails unless the visitor has logged in, or nobody needs to for records. The token does not open `what`.

@@ -69,12 +69,9 @@ pub fn report(seen: ClusterSnapshot) -> Report {
     let partitions = || metadata.topics.iter().flat_map(|topic| &topic.partitions);
     let brokers = brokers(&seen);
     let leaderless = places(&seen, |_, partition| partition.leader_id.0 < 0);
-    let few = places(&seen, |topic, partition| {
-        let asked = seen.min_isr.get(topic).copied().unwrap_or(0);
-        partition.isr_nodes.len() < asked.min(seen.old_replicas(topic, partition).len())
-    });
+    let few = places(&seen, |topic, partition| seen.in_sync.is_under_min_isr(topic, partition));
     let behind = places(&seen, |topic, partition| {
-        is_under_replicated(&seen.old_replicas(topic, partition), &partition.isr_nodes)
+        is_under_replicated(&seen.in_sync.old_replicas(topic, partition), &partition.isr_nodes)
     });
     let mut problems = Vec::new();
     if metadata.controller_id.0 < 0 {

@@ -8,16 +8,13 @@ use serde::Deserialize;
 use super::traffic::status_of;
 use crate::admin::prelude::*;
 use crate::admin::topic::deleted::deleted;
-use crate::admin::topic::list::is_under_replicated;
-use crate::admin::topic::reassignments::running;
+use crate::admin::topic::in_sync::InSyncNeeds;
 use crate::client::BrokerConn;
 use crate::client::admin::configs::{Resource, describe_one};
 use crate::client::messages::metadata_response::MetadataResponseBroker;
 use crate::client::reports::{DeletedTopic, PROBLEMS_ENTRY, ProblemKind, Status, WARNINGS_ENTRY};
 use crate::security::authorizer::ResourceType;
 
-/// Topics in one DescribeConfigs request.
-const TOPICS_PER_REQUEST: usize = 1_000;
 /// The first version of DescribeCluster that lists fenced brokers (KIP-1073).
 const WITH_FENCED: i16 = 2;
 
@@ -85,10 +82,7 @@ pub struct ClusterSnapshot {
     pub silent: BTreeSet<i32>,
     /// Known brokers without a registration, with their last address. The host is empty if that is not known.
     pub fenced: BTreeMap<i32, (String, i32)>,
-    /// `min.insync.replicas` of topics with replicas that are not in sync.
-    pub min_isr: BTreeMap<String, usize>,
-    /// Replicas that partitions of these topics are getting: they need not be in sync yet.
-    pub adding: BTreeMap<(String, i32), Vec<i32>>,
+    pub in_sync: InSyncNeeds,
 }
 
 impl ClusterSnapshot {
@@ -117,17 +111,6 @@ impl ClusterSnapshot {
         brokers.sort_by_key(|broker| broker.node_id.0);
         brokers
     }
-
-    /// The replicas of a partition without those that it is getting.
-    pub fn old_replicas(
-        &self,
-        topic: &str,
-        partition: &metadata_response::MetadataResponsePartition,
-    ) -> Vec<BrokerId> {
-        let adding = self.adding.get(&(topic.to_owned(), partition.partition_index));
-        let is_new = |id: &BrokerId| adding.is_some_and(|adding| adding.contains(&id.0));
-        partition.replica_nodes.iter().filter(|id| !is_new(id)).copied().collect()
-    }
 }
 
 /// Queries every broker, also the fenced ones. The metadata is that of a broker that has etcd, if there is one.
@@ -142,12 +125,7 @@ pub async fn collect_snapshot(cluster: &mut Cluster) -> Outcome<ClusterSnapshot>
         seen.metadata.topics.retain(|topic| cluster.may_describe(ResourceType::Topic, &name_of(topic)));
     }
 
-    seen.min_isr = min_isr(cluster, &seen.metadata).await?;
-    if !seen.min_isr.is_empty() {
-        // Without permission to list reassignments, new replicas count like others.
-        let running = running(cluster, None).await.unwrap_or_default();
-        seen.adding = running.into_iter().map(|one| ((one.topic, one.partition), one.adding)).collect();
-    }
+    seen.in_sync = InSyncNeeds::of(cluster, &seen.metadata.topics).await?;
     if !seen.fenced.is_empty() && seen.silent.is_empty() {
         // The first version of ketcd and Apache Kafka have no such list.
         seen.deleted = deleted(cluster).await.unwrap_or_default();
@@ -247,21 +225,4 @@ async fn fenced(cluster: &mut Cluster) -> Outcome<BTreeMap<i32, (String, i32)>> 
     let response = peer.call_at(&request, WITH_FENCED).await?;
     let fenced = response.brokers.iter().filter(|broker| broker.is_fenced);
     Ok(fenced.map(|broker| (broker.broker_id.0, (broker.host.to_string(), broker.port))).collect())
-}
-
-async fn min_isr(cluster: &mut Cluster, metadata: &MetadataResponse) -> Outcome<BTreeMap<String, usize>> {
-    let behind = metadata.topics.iter().filter(|topic| {
-        topic.partitions.iter().any(|one| is_under_replicated(&one.replica_nodes, &one.isr_nodes))
-    });
-    let names: Vec<String> = behind.map(name_of).collect();
-    let mut found = BTreeMap::new();
-    for names in names.chunks(TOPICS_PER_REQUEST) {
-        let resource = |name: &String| Resource::Topic(name.clone()).query(Some(&["min.insync.replicas"]));
-        let request = DescribeConfigsRequest::default().with_resources(names.iter().map(resource).collect());
-        for result in cluster.ask(&request).await?.results {
-            let value = result.configs.iter().find_map(|config| config.value.as_ref()?.parse().ok());
-            found.extend(value.map(|value| (result.resource_name.to_string(), value)));
-        }
-    }
-    Ok(found)
 }

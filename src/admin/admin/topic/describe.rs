@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::in_sync::InSyncNeeds;
 use super::tiers;
 use super::usage::{Usage, UsageQuery, Usages};
 use crate::admin::client::broker_ids;
@@ -31,6 +32,9 @@ pub struct Partition {
     pub leader_epoch: Option<i32>,
     pub replicas: Vec<i32>,
     pub isr: Vec<i32>,
+    /// It refuses writes with `acks=all`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub under_min_isr: bool,
     pub offline_replicas: Vec<i32>,
     pub start_offset: Option<i64>,
     pub end_offset: Option<i64>,
@@ -56,8 +60,10 @@ pub async fn describe(
         named.push(cluster.topic(name).await?);
     }
     let usages = usage.measure(cluster, &named).await?;
+    let needs = InSyncNeeds::of(cluster, &named).await;
+    let needs = cluster.gaps.note(needs).unwrap_or_default();
     for topic in &named {
-        topics.push(describe_topic(cluster, topic, all_configs, &usages).await?);
+        topics.push(describe_topic(cluster, topic, all_configs, &usages, &needs).await?);
     }
     Ok(topics)
 }
@@ -67,6 +73,7 @@ async fn describe_topic(
     topic: &MetadataResponseTopic,
     all_configs: bool,
     usages: &Usages,
+    needs: &InSyncNeeds,
 ) -> Outcome<Topic> {
     let name = &name_of(topic);
     let starts = cluster.known_offsets(std::slice::from_ref(topic), START).await;
@@ -88,6 +95,7 @@ async fn describe_topic(
             leader_epoch: Some(partition.leader_epoch).filter(|epoch| *epoch >= 0),
             replicas: broker_ids(&partition.replica_nodes),
             isr: broker_ids(&partition.isr_nodes),
+            under_min_isr: needs.is_under_min_isr(name, partition),
             offline_replicas: broker_ids(&partition.offline_replicas),
             start_offset: of(&starts, partition.partition_index).and_then(Result::ok),
             end_offset: of(&ends, partition.partition_index).and_then(Result::ok),

@@ -1,12 +1,16 @@
 //! All topics, each with a summary of its partitions.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
 use std::time::Duration;
 
+use super::in_sync::InSyncNeeds;
 use super::usage::{Usage, UsageQuery, Usages};
 use crate::admin::prelude::*;
 use crate::client::admin::configs::{self, ConfigValue, Resource};
 use crate::types::ids::encode_uuid;
+
+pub use super::in_sync::is_under_replicated;
 
 /// What the list includes.
 #[derive(Debug, Clone, Copy)]
@@ -62,6 +66,9 @@ pub struct ListedTopic {
     pub replication_factor: usize,
     pub leaderless_partitions: usize,
     pub under_replicated_partitions: usize,
+    /// The partitions that refuse writes with `acks=all`, if some are known to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub under_min_isr_partitions: Option<NonZeroUsize>,
     #[serde(flatten)]
     pub usage: Usage,
     #[serde(flatten)]
@@ -69,12 +76,20 @@ pub struct ListedTopic {
 }
 
 impl ListedTopic {
-    fn of(topic: &MetadataResponseTopic, usages: &Usages, retention: Option<Retention>) -> Self {
+    fn of(
+        topic: &MetadataResponseTopic,
+        usages: &Usages,
+        retention: Option<Retention>,
+        needs: &InSyncNeeds,
+    ) -> Self {
         let partitions = &topic.partitions;
+        let name = name_of(topic);
+        let refusing = partitions.iter().filter(|partition| needs.is_under_min_isr(&name, partition)).count();
         Self {
-            usage: usages.of(&name_of(topic), None),
+            usage: usages.of(&name, None),
             retention,
-            name: name_of(topic),
+            name,
+            under_min_isr_partitions: NonZeroUsize::new(refusing),
             id: (!topic.topic_id.is_nil()).then(|| encode_uuid(topic.topic_id)),
             internal: topic.is_internal,
             partitions: partitions.len(),
@@ -88,12 +103,6 @@ impl ListedTopic {
     }
 }
 
-/// Whether at least one replica is not in sync.
-pub fn is_under_replicated<T: Ord>(replicas: &[T], isr: &[T]) -> bool {
-    let isr: BTreeSet<_> = isr.iter().collect();
-    replicas.iter().any(|replica| !isr.contains(replica))
-}
-
 /// The topics, sorted by name.
 pub async fn list(cluster: &mut Cluster, wanted: ListQuery) -> Outcome<Vec<ListedTopic>> {
     cluster.all_topics().await?;
@@ -105,10 +114,12 @@ pub async fn list(cluster: &mut Cluster, wanted: ListQuery) -> Outcome<Vec<Liste
         settings = configs::describe_each(&mut cluster.first, &resources, Some(&Retention::KEYS)).await?;
     }
     let usages = wanted.usage.measure(cluster, &topics).await?;
+    let needs = InSyncNeeds::of(cluster, &topics).await;
+    let needs = cluster.gaps.note(needs).unwrap_or_default();
     let listed = topics.iter().map(|topic| {
         let values = settings.remove(&name_of(topic)).map(|values| values.map_err(Error::from));
         let retention = values.and_then(|values| Retention::of(&cluster.gaps.note(values).ok()?));
-        ListedTopic::of(topic, &usages, retention)
+        ListedTopic::of(topic, &usages, retention, &needs)
     });
     let mut listed: Vec<_> = listed.collect();
     listed.sort_by(|a, b| a.name.cmp(&b.name));

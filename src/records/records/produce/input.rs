@@ -1,11 +1,13 @@
 //! The records in the input of `ketcd topic produce`: lines of text, or of JSON as `ketcd topic consume -o json` prints them.
 
+use std::collections::BTreeMap;
 use std::io::{BufReader, Read};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
 use tokio::sync::mpsc;
 
 use super::lines::Lines;
@@ -20,6 +22,9 @@ pub struct Line {
     /// `None`: now.
     pub timestamp: Option<i64>,
     pub partition: Option<i32>,
+    /// The JSON that `--decode` has printed beside the bytes.
+    pub key_json: Option<Vec<u8>>,
+    pub value_json: Option<Vec<u8>>,
     /// The size of the line in the input.
     pub size_bytes: usize,
 }
@@ -42,10 +47,13 @@ struct JsonRecord {
     _offset: IgnoredAny,
     #[serde(default, rename = "timestamp_type")]
     _timestamp_type: IgnoredAny,
-    #[serde(default, rename = "key_decoded")]
-    _key_decoded: IgnoredAny,
-    #[serde(default, rename = "value_decoded")]
-    _value_decoded: IgnoredAny,
+    key_decoded: Option<Box<RawValue>>,
+    value_decoded: Option<Box<RawValue>>,
+}
+
+fn json_in(decoded: &RawValue) -> Option<Vec<u8>> {
+    let fields: BTreeMap<&str, &RawValue> = serde_json::from_str(decoded.get()).ok()?;
+    Some(fields.get("json")?.get().into())
 }
 
 #[derive(Deserialize)]
@@ -95,6 +103,8 @@ fn of_json(line: &[u8]) -> Result<Line, String> {
         headers: headers.collect::<Result<_, String>>()?,
         timestamp: record.timestamp,
         partition: record.partition,
+        key_json: record.key_decoded.as_deref().and_then(json_in),
+        value_json: record.value_decoded.as_deref().and_then(json_in),
         size_bytes: 0,
     })
 }
@@ -145,7 +155,7 @@ pub fn read_lines(input: impl Read, cut: &LineFormat, lines: &mpsc::Sender<Numbe
     let help = if cut.is_json {
         r#"each line is one record: {"key": "k", "value": "v"}"#
     } else {
-        "-k names the separator"
+        "-k names the separator; --key gives all records one key"
     };
     let invalid = |why: String| Error::failure(why).help(help);
     let mut first_empty = None;

@@ -1,8 +1,10 @@
 //! Turns lines into record batches. A separate thread reads lines. All waiting lines are sent together, one batch
 //! for each partition and request, so that typed lines are sent immediately and files are sent fast.
 
+pub mod encoding;
 pub mod input;
 mod lines;
+mod newest;
 pub mod partitioner;
 pub mod sender;
 pub mod single;
@@ -13,6 +15,7 @@ use std::io::Read;
 use futures_util::future::LocalBoxFuture;
 use tokio::sync::mpsc;
 
+use self::encoding::Encoding;
 use self::input::{Line, LineFormat, read_lines};
 use self::partitioner::Partitioner;
 use self::sender::{Sender, Written};
@@ -60,6 +63,7 @@ pub struct Producer<'a> {
     settings: &'a Settings,
     sender: Sender,
     partitioner: Partitioner,
+    encoding: Option<Encoding>,
     /// The most bytes of a batch.
     batch_bytes: usize,
     batches: BTreeMap<i32, BatchBuilder>,
@@ -90,6 +94,7 @@ impl<'a> Producer<'a> {
         Ok(Self {
             partitioner: Partitioner::new(sender.partition_count(), available),
             sender,
+            encoding: None,
             batch_bytes: settings.batch_bytes.min(limit),
             batches: BTreeMap::new(),
             unsent_lines: None,
@@ -97,6 +102,11 @@ impl<'a> Producer<'a> {
             added_bytes: 0,
             settings,
         })
+    }
+
+    /// With an encoding, the keys and values of lines are JSON.
+    pub fn with_encoding(self, encoding: Option<Encoding>) -> Self {
+        Self { encoding, ..self }
     }
 
     /// Writes the records of all lines, and calls `progress` whenever those that were waiting are sent.
@@ -116,6 +126,10 @@ impl<'a> Producer<'a> {
             while lines.recv_many(&mut waiting, LINES_AHEAD_MAX).await > 0 {
                 for (number, line) in waiting.drain(..) {
                     input_bytes += line.as_ref().map_or(0, |line| line.size_bytes as u64);
+                    let line = match (line, &self.encoding) {
+                        (Ok(line), Some(encoding)) => encoding.encode(line).await,
+                        (line, _) => line,
+                    };
                     self.add(number, line).await?;
                 }
                 self.send().await?;

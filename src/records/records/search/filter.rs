@@ -1,9 +1,9 @@
 //! Decides which records a search finds.
 
-use regex::bytes::{Regex, RegexBuilder};
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::word::Word;
 use crate::admin::prelude::*;
 use crate::records::format::{Header, RecordView, Text};
 use crate::schemas::{Content, Decoded};
@@ -21,7 +21,7 @@ pub enum Part {
 
 #[derive(Debug)]
 pub struct Filter {
-    word: Regex,
+    word: Word,
     part: Part,
     /// The name of a header, or the path to a field of JSON, such as `customer.id`.
     name: Option<String>,
@@ -29,13 +29,17 @@ pub struct Filter {
 
 impl Filter {
     /// `None` if all records are wanted.
-    pub fn new(word: Option<&str>, part: Part, name: Option<String>) -> Outcome<Option<Self>> {
+    pub fn new(
+        word: Option<&str>,
+        part: Part,
+        name: Option<String>,
+        is_exact: bool,
+    ) -> Outcome<Option<Self>> {
         if word.is_none() && name.is_none() {
             return Ok(None);
         }
-        let pattern = regex::escape(word.unwrap_or_default());
-        let word = RegexBuilder::new(&pattern).case_insensitive(true).size_limit(1 << 20).build();
-        Ok(Some(Self { word: word.map_err(|_| Error::invalid("the search text is too long"))?, part, name }))
+        let word = Word::new(word.unwrap_or_default(), is_exact && word.is_some())?;
+        Ok(Some(Self { word, part, name }))
     }
 
     pub fn finds(&self, record: &RecordView<'_>) -> bool {
@@ -46,10 +50,10 @@ impl Filter {
     }
 
     fn is_in_header(&self, Header { key, value }: &Header<'_>) -> bool {
-        let is_in_value = self.word.is_match(value.map_or(&[], |value| value.0));
+        let is_in_value = self.word.is_in(value.map_or(&[], |value| value.0));
         match &self.name {
             Some(name) => key.0 == name.as_bytes() && is_in_value,
-            None => is_in_value || self.word.is_match(key.0),
+            None => is_in_value || self.word.is_in(key.0),
         }
     }
 
@@ -61,15 +65,14 @@ impl Filter {
         };
         match &self.name {
             Some(path) => serde_json::from_slice(text).is_ok_and(|json| self.is_in_field(&json, Some(path))),
-            None => self.word.is_match(text),
+            None => self.word.is_in(text),
         }
     }
 
     /// A path leads through each element of an array. A name may itself have dots.
     fn is_in_field(&self, json: &Value, path: Option<&str>) -> bool {
         match (json, path) {
-            (Value::String(text), None) => self.word.is_match(text.as_bytes()),
-            (other, None) => self.word.is_match(other.to_string().as_bytes()),
+            (json, None) => self.word.is_in_json(json),
             (Value::Array(all), path) => all.iter().any(|one| self.is_in_field(one, path)),
             (Value::Object(fields), Some(path)) => {
                 fields.iter().any(|(name, field)| match path.strip_prefix(name.as_str()) {
@@ -95,7 +98,7 @@ mod tests {
             headers: vec![Header { key: Text(b"trace"), value: Some(Text(b"T1")) }],
             ..RecordView::default()
         };
-        Filter::new(Some(word), part, name.map(str::to_owned)).unwrap().unwrap().finds(&record)
+        Filter::new(Some(word), part, name.map(str::to_owned), false).unwrap().unwrap().finds(&record)
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 pub mod filter;
 pub mod page;
+mod word;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -133,7 +134,7 @@ impl Sink for Finder {
             let bytes = json.get().len();
             self.page.insert(rank, json, bytes);
         } else if self.undecoded.is_none() {
-            self.undecoded = record.decoding_errors().next().map(|(_, why)| why.to_owned());
+            self.undecoded = record.decoding_errors().next().map(|(_, why)| why.reason.clone());
         }
         Ok(())
     }

@@ -5,53 +5,46 @@
 
 use std::collections::HashMap;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use prost_reflect::FileDescriptor;
 use prost_reflect::prost::Message as _;
-use prost_reflect::prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorProto};
+use prost_reflect::prost_types::{
+    DescriptorProto, EnumDescriptorProto, FileDescriptorProto, UninterpretedOption,
+};
 use protox::Compiler;
 use protox::file::{ChainFileResolver, File, FileResolver, GoogleFileResolver};
 
+use super::indexes::MapEntries;
+use super::{ProtobufSchema, built_in, editions};
 use crate::schemas::NAME_BYTES_MAX;
-use crate::schemas::registry::Sources;
-
-/// The common ones of the files that Confluent's serializers import without registering them.
-const BUILT_IN: &[(&str, &str)] = &[
-    (
-        "confluent/type/decimal.proto",
-        "package confluent.type; message Decimal { bytes value = 1; uint32 precision = 2; int32 scale = 3; }",
-    ),
-    (
-        "google/type/date.proto",
-        "package google.type; message Date { int32 year = 1; int32 month = 2; int32 day = 3; }",
-    ),
-    ("google/type/decimal.proto", "package google.type; message Decimal { string value = 1; }"),
-    (
-        "google/type/latlng.proto",
-        "package google.type; message LatLng { double latitude = 1; double longitude = 2; }",
-    ),
-    (
-        "google/type/money.proto",
-        "package google.type; message Money { string currency_code = 1; int64 units = 2; int32 nanos = 3; }",
-    ),
-    (
-        "google/type/timeofday.proto",
-        "package google.type; message TimeOfDay { int32 hours = 1; int32 minutes = 2; int32 seconds = 3; int32 nanos = 4; }",
-    ),
-];
+use crate::schemas::registry::{Purpose, Sources};
 
 /// The most imports of a file. One that is not known costs a file of its own.
 const IMPORTS_MAX: usize = 200;
 
-pub fn compile(sources: &Sources) -> Result<FileDescriptor> {
-    let files = sources.files.iter().map(|(name, text)| Ok((name.clone(), parse(name, text)?)));
+pub fn compile(sources: &Sources) -> Result<ProtobufSchema> {
+    let mut files = HashMap::new();
+    let mut edition = None;
+    let mut map_entries = MapEntries::Skipped;
+    for (name, text) in &sources.files {
+        // Some serializers register a compiled file in Base64, and some registries return it so.
+        let parsed = match BASE64_STANDARD.decode(text) {
+            Ok(compiled) => parse_compiled(&compiled, sources.purpose)?,
+            Err(_) => parse_text(name, text, sources.purpose)?,
+        };
+        edition = parsed.edition.or(edition);
+        // The schema itself is the last file.
+        map_entries = parsed.map_entries;
+        files.insert(name.clone(), reduce_file(name, parsed.file)?);
+    }
+
     let mut resolver = ChainFileResolver::new();
     resolver.add(GoogleFileResolver::new());
-    resolver.add(Files(files.collect::<Result<_>>()?));
-    let (root, _) = sources.files.last().context("the schema is empty")?;
+    resolver.add(Files(files));
+    let root = &sources.files.last().context("the schema is empty")?.0;
     let pool = Compiler::with_file_resolver(resolver).open_file(root)?.descriptor_pool();
-    pool.get_file_by_name(root).context("the schema is empty")
+    let file = pool.get_file_by_name(root).context("the schema is empty")?;
+    Ok(ProtobufSchema { file, map_entries, edition })
 }
 
 struct Files(HashMap<String, FileDescriptorProto>);
@@ -61,18 +54,62 @@ impl FileResolver for Files {
         if let Some(file) = self.0.get(name) {
             return Ok(File::from_file_descriptor_proto(file.clone()));
         }
-        // An unknown file is empty, so it is an error only if a field needs one of its types.
-        let text = BUILT_IN.iter().find(|(known, _)| *known == name).map_or("", |(_, text)| text);
-        File::from_source(name, &format!("syntax = \"proto3\"; {text}"))
+        File::from_source(name, &built_in::source(name))
     }
 }
 
-/// Some serializers register a compiled file in Base64, and some registries return it so.
-fn parse(name: &str, text: &str) -> Result<FileDescriptorProto> {
-    let mut file = match BASE64_STANDARD.decode(text) {
-        Ok(compiled) => FileDescriptorProto::decode(compiled.as_slice())?,
-        Err(_) => File::from_source(name, text)?.into(),
+struct Parsed {
+    file: FileDescriptorProto,
+    map_entries: MapEntries,
+    edition: Option<String>,
+}
+
+fn parse_compiled(compiled: &[u8], purpose: Purpose) -> Result<Parsed> {
+    let mut file = FileDescriptorProto::decode(compiled)?;
+    let mut edition = None;
+    // The compiler panics at a syntax that it does not know. No syntax means proto2.
+    match file.syntax() {
+        "proto3" => {}
+        "" | "proto2" => file.syntax = None,
+        "editions" => {
+            file.syntax = None;
+            edition = Some(editions::of_compiled(compiled)?);
+        }
+        other => bail!("the syntax {other:?} is not known"),
+    }
+
+    if let Some(edition) = &edition
+        && purpose == Purpose::Encoding
+    {
+        editions::check_encodable(edition, &editions::text_of_compiled(compiled)?)?;
+    }
+    Ok(Parsed { file, map_entries: MapEntries::Counted, edition })
+}
+
+fn parse_text(name: &str, text: &str, purpose: Purpose) -> Result<Parsed> {
+    // The text that a registry makes of a compiled file declares the entries of maps as messages.
+    let map_entries =
+        if text.contains("option map_entry") { MapEntries::Counted } else { MapEntries::Skipped };
+    let error = match File::from_source(name, text) {
+        Ok(file) => return Ok(Parsed { file: file.into(), map_entries, edition: None }),
+        Err(error) => error,
     };
+
+    let rewritten = editions::rewrite(text)?.ok_or(error)?;
+    let edition = rewritten.edition;
+    if purpose == Purpose::Encoding {
+        editions::check_encodable(&edition, text)?;
+    }
+    let file =
+        File::from_source(name, &rewritten.text).with_context(|| format!("Protobuf edition {edition}"))?;
+    Ok(Parsed {
+        file: FileDescriptorProto { syntax: None, ..file.into() },
+        map_entries,
+        edition: Some(edition),
+    })
+}
+
+fn reduce_file(name: &str, mut file: FileDescriptorProto) -> Result<FileDescriptorProto> {
     ensure!(file.dependency.len() <= IMPORTS_MAX, "a file has more than {IMPORTS_MAX} imports");
     (file.name, file.options, file.source_code_info) = (Some(name.to_owned()), None, None);
     (file.service, file.extension) = (Vec::new(), Vec::new());
@@ -92,10 +129,21 @@ fn reduce(messages: &mut [DescriptorProto], enums: &mut [EnumDescriptorProto], s
         let scope = scope + 1 + message.name().len();
         ensure!(scope <= NAME_BYTES_MAX, "a name is too long");
         (message.extension, message.extension_range) = (Vec::new(), Vec::new());
-        message.options.iter_mut().for_each(|options| options.uninterpreted_option.clear());
+        if let Some(options) = &mut message.options {
+            let is_entry = options.map_entry() || options.uninterpreted_option.iter().any(marks_map_entry);
+            // The crate panics at an entry without a key or a value.
+            let has_field = |number| message.field.iter().any(|field| field.number() == number);
+            options.map_entry = Some(is_entry && has_field(1) && has_field(2));
+            options.uninterpreted_option.clear();
+        }
         message.field.iter_mut().for_each(|field| field.options = None);
         message.oneof_decl.iter_mut().for_each(|oneof| oneof.options = None);
         reduce(&mut message.nested_type, &mut message.enum_type, scope)?;
     }
     Ok(())
+}
+
+fn marks_map_entry(option: &UninterpretedOption) -> bool {
+    matches!(option.name.as_slice(), [name] if name.name_part == "map_entry")
+        && option.identifier_value() == "true"
 }

@@ -1,17 +1,24 @@
 //! Protobuf. Fields have the names and the order of the schema; one without presence is also shown if it has its default.
 
+mod built_in;
+mod editions;
 mod files;
+mod from_json;
+mod indexes;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use apache_avro::{BigDecimal, Decimal};
+use prost_reflect::prost::Message as _;
 use prost_reflect::prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use prost_reflect::{
     DynamicMessage, FileDescriptor, Kind, MapKey, MessageDescriptor, ReflectMessage as _, SerializeOptions,
     Value,
 };
 
+use self::indexes::MapEntries;
+use super::input::{Budget, Input};
 use super::json::{DEPTH_MAX, JsonWriter};
 use super::registry::Sources;
 
@@ -20,40 +27,86 @@ const MEMORY_MAX: usize = 32 << 20;
 /// About what the crate allocates for a message with a field.
 const MESSAGE_BYTES: usize = 800;
 
-pub struct ProtobufSchema(FileDescriptor);
+const ANY: &str = "google.protobuf.Any";
+const DECIMAL: &str = "confluent.type.Decimal";
+
+pub struct ProtobufSchema {
+    file: FileDescriptor,
+    /// How the serializer that has registered the file in this form counts.
+    map_entries: MapEntries,
+    edition: Option<String>,
+}
 
 impl ProtobufSchema {
     pub fn parse(sources: &Sources) -> Result<Self> {
-        files::compile(sources).map(Self)
+        files::compile(sources)
     }
 
-    pub fn decode(&self, mut payload: &[u8], json: &mut JsonWriter) -> Result<()> {
-        let descriptor = self.message_type(&mut payload)?;
+    pub fn decode(&self, payload: &[u8], json: &mut JsonWriter) -> Result<()> {
         let mut writer = MessageWriter { memory: 0 };
-        let message = writer.read(descriptor, payload)?;
+        let mut read = |map_entries| {
+            let mut rest = payload;
+            let descriptor = indexes::read(&self.file, map_entries, &mut rest)?;
+            writer.read(descriptor, rest)
+        };
+
+        let message = read(self.map_entries).or_else(|error| read(self.map_entries.other()).or(Err(error)));
+        let message = message.map_err(|error| match &self.edition {
+            Some(edition) => {
+                error.context(format!("Protobuf edition {edition} is read without its features"))
+            }
+            None => error,
+        })?;
         writer.message(&message, json)
     }
 
-    /// Reads the indexes that lead to a message of the file, perhaps a nested one. No index means the first message.
-    fn message_type(&self, payload: &mut &[u8]) -> Result<MessageDescriptor> {
-        let mut found: Option<MessageDescriptor> = None;
-        for _ in 0..read_index(payload)? {
-            let index = read_index(payload)?;
-            let next = match found {
-                None => self.0.messages().nth(index),
-                Some(outer) => outer.child_messages().nth(index),
-            };
-            found = Some(next.with_context(|| format!("the schema has no message with index {index}"))?);
+    /// Without the name of a message, exactly one must fit.
+    pub fn encode(&self, input: Input<'_>, name: Option<&str>) -> Result<Vec<u8>> {
+        let mut budget = Budget::default();
+        let mut fitting: Option<DynamicMessage> = None;
+        let mut reasons = Vec::new();
+        for candidate in self.candidates(name) {
+            budget.spend(0)?;
+            match (from_json::message(input, &candidate, &mut budget), &fitting) {
+                (Ok(message), None) => fitting = Some(message),
+                (Ok(_), Some(first)) => {
+                    bail!(
+                        "both {} and {} fit: name the message",
+                        first.descriptor().full_name(),
+                        candidate.full_name()
+                    )
+                }
+                (Err(error), _) => reasons.push(format!("{error:#}")),
+            }
         }
-        found.or_else(|| self.0.messages().next()).context("the schema has no message")
+
+        let Some(message) = fitting else {
+            ensure!(!reasons.is_empty(), "the schema has no message {}", name.unwrap_or_default());
+            bail!(reasons.join("; "));
+        };
+        Ok([indexes::write(&message.descriptor(), self.map_entries), message.encode_to_vec()].concat())
+    }
+
+    /// The messages with this name. Without one, the first message and those that are not just a part of another.
+    fn candidates(&self, name: Option<&str>) -> Vec<MessageDescriptor> {
+        let all = self.file.parent_pool().all_messages();
+        let mut messages: Vec<_> = all.filter(|message| message.parent_file() == self.file).collect();
+        let parts: BTreeSet<String> = messages.iter().flat_map(parts_of).collect();
+        let first = self.file.messages().next();
+
+        messages.retain(|message| match name {
+            _ if message.is_map_entry() => false,
+            Some(name) => message.full_name() == name || message.name() == name,
+            None => Some(message) == first.as_ref() || !parts.contains(message.full_name()),
+        });
+        messages
     }
 }
 
-/// Indexes are in zigzag encoding, where the lowest bit is the sign.
-fn read_index(payload: &mut &[u8]) -> Result<usize> {
-    let zigzag = decode_varint(payload)?;
-    ensure!(zigzag % 2 == 0, "a message index is negative");
-    Ok(usize::try_from(zigzag / 2)?)
+/// The names of the other messages that are types of its fields.
+fn parts_of(message: &MessageDescriptor) -> Vec<String> {
+    let types = message.fields().filter_map(|field| Some(field.kind().as_message()?.full_name().to_owned()));
+    types.filter(|name| name != message.full_name()).collect()
 }
 
 struct MessageWriter {
@@ -159,26 +212,32 @@ fn text_of(key: &MapKey) -> String {
 }
 
 fn decimal_in(message: &DynamicMessage) -> Option<BigDecimal> {
-    (message.descriptor().full_name() == "confluent.type.Decimal").then_some(())?;
+    (message.descriptor().full_name() == DECIMAL).then_some(())?;
     let digits = Decimal::new(message.get_field_by_name("value")?.as_bytes()?).ok()?;
     Some(BigDecimal::new(digits.into(), message.get_field_by_name("scale")?.as_i32()?.into()))
 }
 
 /// The type and the bytes in an `Any`, if the schema knows that type.
 fn packed_in(message: &DynamicMessage) -> Option<(MessageDescriptor, bytes::Bytes)> {
-    let descriptor = Some(message.descriptor()).filter(|it| it.full_name() == "google.protobuf.Any")?;
+    let descriptor = Some(message.descriptor()).filter(|it| it.full_name() == ANY)?;
     let url = message.get_field_by_name("type_url")?;
     let packed = descriptor.parent_pool().get_message_by_name(url.as_str()?.rsplit('/').next()?)?;
     Some((packed, message.get_field_by_name("value")?.as_bytes()?.clone()))
 }
 
-/// The usual JSON of times, wrappers and structs. The crate gets no type that can contain an `Any`, which it would unpack without limit.
-fn well_known_json(message: &DynamicMessage) -> Option<serde_json::Value> {
+/// Times, wrappers and structs have their usual JSON. The crate gets no type that can contain an `Any`, which it would unpack without limit.
+fn is_well_known(descriptor: &MessageDescriptor) -> bool {
     const TYPES: &str = "Timestamp Duration FieldMask Struct Value ListValue BoolValue StringValue BytesValue \
                          Int32Value Int64Value UInt32Value UInt64Value FloatValue DoubleValue";
-    let descriptor = message.descriptor();
-    let name = descriptor.full_name().strip_prefix("google.protobuf.")?;
-    TYPES.split(' ').find(|known| *known == name)?;
+    let name = descriptor.full_name().strip_prefix("google.protobuf.");
+    TYPES.split(' ').any(|known| Some(known) == name)
+}
+
+fn well_known_json(message: &DynamicMessage) -> Option<serde_json::Value> {
+    if !is_well_known(&message.descriptor()) {
+        return None;
+    }
+
     let options = SerializeOptions::new().stringify_64_bit_integers(false);
     message.serialize_with_options(serde_json::value::Serializer, &options).ok()
 }

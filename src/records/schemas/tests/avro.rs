@@ -23,7 +23,7 @@ fn decimal(scale: u64) -> Value {
 }
 
 #[tokio::test]
-async fn values_are_shown_as_people_write_them() {
+async fn values_are_shown_and_encoded_as_people_write_them() {
     let logical = |kind, name| json!({ "type": kind, "logicalType": name });
     let fixed = |size, name| json!({ "type": "fixed", "name": "F", "size": size, "logicalType": name });
     for (schema, payload, expected) in [
@@ -31,24 +31,30 @@ async fn values_are_shown_as_people_write_them() {
         (json!("float"), 0.1_f32.to_le_bytes().into(), "0.1"),
         (json!("double"), f64::NAN.to_le_bytes().into(), r#""NaN""#),
         (json!("float"), f32::NEG_INFINITY.to_le_bytes().into(), r#""-Infinity""#),
-        (json!("bytes"), b"\x04hi".into(), r#""hi""#),
-        (json!("bytes"), vec![4, 0, 255], r#""0x00ff""#),
+        (json!("bytes"), b"hi".into(), r#""hi""#),
+        (json!(["bytes"]), vec![0, 4, 0, 255], r#""0x00ff""#),
         (array(json!(["null", "int"])), vec![4, 0, 2, 6, 0], "[null,3]"),
         (json!({ "type": "map", "values": "int" }), b"\x04\x02b\x02\x02a\x04\0".into(), r#"{"a":2,"b":1}"#),
         (json!({ "type": "enum", "name": "E", "symbols": ["A", "B"] }), vec![2], r#""B""#),
         (decimal(2), vec![4, 0xfb, 0x32], r#""-12.30""#),
         (logical("int", "date"), long(19_782), r#""2024-02-29""#),
         (logical("int", "date"), long(i32::MAX.into()), "2147483647"),
+        (logical("int", "date"), long(2_932_896), r#""9999-12-31""#),
+        (logical("long", "timestamp-millis"), long(253_402_300_799_000), r#""9999-12-31T23:59:59Z""#),
+        (record("shop-db.2024_orders.Value", &[("größe", json!("int"))]), vec![2], r#"{"größe":1}"#),
+        (json!({ "type": "enum", "name": "E", "namespace": "a-b", "symbols": ["x y"] }), vec![0], r#""x y""#),
+        (json!({ "type": "error", "name": "E", "fields": [] }), vec![], "{}"),
         (logical("int", "time-millis"), long(3_600_500), r#""01:00:00.5""#),
         (logical("long", "timestamp-millis"), long(-1), r#""1969-12-31T23:59:59.999Z""#),
         (logical("long", "timestamp-millis"), long(i64::MAX), "9223372036854775807"),
         (logical("long", "local-timestamp-micros"), long(1), r#""1970-01-01T00:00:00.000001""#),
-        (logical("string", "uuid"), b"\x04no".into(), r#""no""#),
         (fixed(16, "uuid"), vec![0x11; 16], r#""11111111-1111-1111-1111-111111111111""#),
         (fixed(12, "duration"), vec![1, 0, 0, 0, 2, 0, 0, 0, 3, 0, 0, 0], r#""P1M2DT0.003S""#),
     ] {
         assert_eq!(shown_with("AVRO", &schema, &payload).await.as_deref(), Ok(expected), "{schema}");
+        assert_eq!(encoder::read_back("AVRO", &schema, expected).await.as_deref(), Ok(expected), "{schema}");
     }
+    assert_eq!(shown_with("AVRO", logical("string", "uuid"), b"\x04no").await.unwrap(), r#""no""#);
 }
 
 #[tokio::test]
@@ -91,7 +97,7 @@ async fn few_bytes_cannot_ask_for_much_memory() {
     for (schema, payload) in [
         (nulls.clone(), long(1 << 40)),
         (array(nulls), many_blocks),
-        (json!("bytes"), long(400 << 20)),
+        (json!("string"), long(400 << 20)),
         (json!({ "type": "fixed", "name": "F", "size": 1_u64 << 40 }), vec![]),
     ] {
         assert_refused(shown_with("AVRO", schema, &payload).await, "alloc");

@@ -1,6 +1,7 @@
 //! The decoder with a registry in this process.
 
 mod avro;
+mod encoder;
 mod protobuf;
 mod registry;
 
@@ -53,7 +54,8 @@ impl MockRegistry {
     fn add(&self, path: &str, format: &str, schema: impl ToString, references: &[&str]) {
         let reference = |name| json!({ "name": name, "subject": name, "version": 1 });
         let references: Vec<Value> = references.iter().map(reference).collect();
-        let body = json!({ "schemaType": format, "schema": schema.to_string(), "references": references });
+        let body =
+            json!({ "id": 1, "schemaType": format, "schema": schema.to_string(), "references": references });
         self.set(path, "200 OK", body);
     }
 
@@ -69,7 +71,9 @@ impl MockRegistry {
 async fn respond(socket: TcpStream, state: &Mutex<MockState>) {
     let (mut socket, mut head) = (BufReader::new(socket), String::new());
     while !head.ends_with("\r\n\r\n") && socket.read_line(&mut head).await.unwrap_or(0) > 0 {}
-    let found = state.lock().responses.get(head.split(' ').nth(1).unwrap_or_default()).cloned();
+    let target = head.split(' ').nth(1).unwrap_or_default();
+    let paths = [target, target.trim_end_matches("?deleted=true")];
+    let found = paths.iter().find_map(|path| state.lock().responses.get(*path).cloned());
     state.lock().requests.push(head);
     let (status, body) = found.unwrap_or_else(|| ("404 Not Found".to_owned(), String::new()));
     let response = format!("HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
@@ -81,14 +85,19 @@ async fn respond(socket: TcpStream, state: &Mutex<MockState>) {
 fn decoder_for(settings: &RegistrySettings) -> Decoder {
     let mut decoder = Decoder::new(settings).unwrap();
     decoder.timeout = Duration::from_secs(600);
+    decoder.registry.timeout = decoder.timeout;
     decoder.cache.clock = Clock::manual(0);
     decoder
 }
 
+async fn decode(decoder: &Decoder, role: Role, bytes: &[u8]) -> Option<Decoded> {
+    decoder.decode(Framed::of(role, bytes, None)?).await
+}
+
 async fn shown(decoder: &Decoder, id: u32, payload: &[u8]) -> Result<String, String> {
-    match decoder.decode(&[&[0][..], &id.to_be_bytes(), payload].concat()).await.unwrap().content {
+    match decode(decoder, Role::Value, &wire::with_prefix(id, payload)).await.unwrap().content {
         Content::Json(json) => Ok(json.get().to_owned()),
-        Content::Error(reason) => Err(reason),
+        Content::Error(error) => Err(error.reason),
     }
 }
 
@@ -108,7 +117,7 @@ fn assert_refused(result: Result<String, String>, part: &str) {
 async fn bytes_without_the_prefix_are_left_alone() {
     let registry = MockRegistry::start().await;
     for bytes in [&b""[..], b"\0", b"\0\0\0\x01", b"plain text"] {
-        assert!(registry.decoder().decode(bytes).await.is_none());
+        assert!(decode(&registry.decoder(), Role::Value, bytes).await.is_none());
     }
     assert!(registry.requests().is_empty());
 }
@@ -125,7 +134,7 @@ async fn result_is_serialized_with_its_schema_id_by_another_task() {
         ),
     ] {
         let decoder = registry.decoder();
-        let decoded = tokio::spawn(async move { decoder.decode(bytes).await }).await.unwrap();
+        let decoded = tokio::spawn(async move { decode(&decoder, Role::Value, bytes).await }).await.unwrap();
         assert_eq!(serde_json::to_string(&decoded).unwrap(), expected);
     }
 }
@@ -148,4 +157,20 @@ async fn json_that_is_malformed_deep_or_huge_is_refused() {
 #[tokio::test]
 async fn panic_of_a_library_is_an_error() {
     assert_refused(workers::DECODERS.run(|| panic!("on purpose")).await, "on purpose");
+}
+
+#[tokio::test]
+async fn key_of_eight_bytes_is_an_integer_unless_a_schema_of_keys_reads_it() {
+    let registry = MockRegistry::start().await;
+    for (id, subject) in [(1, "t-key"), (2, "t-value")] {
+        registry.add(&format!("/schemas/ids/{id}"), "AVRO", json!("string"), &[]);
+        registry.set(&format!("/schemas/ids/{id}/versions"), "200 OK", json!([{ "subject": subject }]));
+    }
+
+    let decoder = registry.decoder();
+    for (key, has_schema) in
+        [(0x0104_6162_i64, true), (0x0204_6162, false), (20_000_000, false), (1 << 40, false)]
+    {
+        assert_eq!(decode(&decoder, Role::Key, &key.to_be_bytes()).await.is_some(), has_schema, "{key:x}");
+    }
 }

@@ -112,3 +112,71 @@ async fn deep_text_does_not_overflow_the_stack() {
     }
     assert_refused(first_message(&format!("package a{};", ".a".repeat(100_000)), &[]).await, "too long");
 }
+
+#[tokio::test]
+async fn all_files_of_google_type_need_no_reference() {
+    let types = "Calendar_Period Color Date DateTime DayOfWeek Decimal Expr Fraction Interval LatLng Localized_Text \
+                 Money Month Phone_Number Postal_Address Quaternion TimeOfDay";
+    for name in types.split(' ') {
+        let import = format!("import 'google/type/{}.proto';", name.to_lowercase());
+        let text = format!("{import} message M {{ optional google.type.{} f = 1; }}", name.replace('_', ""));
+        assert_eq!(first_message(&text, &[]).await.as_deref(), Ok("{}"), "{name}");
+    }
+}
+
+#[tokio::test]
+async fn nested_message_after_a_map_is_found_as_java_and_as_python_count() {
+    let declared = "repeated .M.LEntry l = 1; message LEntry { option map_entry = true; string key = 1; string value = 2; }";
+    for map in ["map<string, string> l = 1;", declared] {
+        let text = format!("syntax = 'proto3'; message M {{ {map} message N {{ string id = 1; }} }}");
+        for (payload, expected) in [
+            (&b"\x04\0\0\n\x01a"[..], r#"{"id":"a"}"#),
+            (b"\x04\0\x02\n\x01a", r#"{"id":"a"}"#),
+            (b"\0\n\x06\n\x01a\x12\x01b", r#"{"l":{"a":"b"}}"#),
+        ] {
+            assert_eq!(shown_with("PROTOBUF", &text, payload).await.as_deref(), Ok(expected), "{map}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn header_has_the_guid_and_the_indexes() {
+    let registry = MockRegistry::start().await;
+    let text = "message A {} message B { repeated int32 b = 1; }";
+    registry.add("/schemas/guids/01010101-0101-0101-0101-010101010101", "PROTOBUF", text, &[]);
+
+    let header = [&[1; 17][..], &[2, 2]].concat();
+    let decoded = registry.decoder().decode(Framed::of(Role::Value, &[], Some(&header)).unwrap()).await;
+    assert_eq!(json!(decoded)["json"], json!({ "b": [] }));
+}
+
+#[tokio::test]
+async fn edition_is_decoded_and_encoded() {
+    let compiled = b"\n\x07m.proto\"\x0f\n\x01M\x12\n\n\x02id\x18\x01 \x01(\tb\x08editionsp\xe8\x07";
+    let text = r#"// It's an edition.
+        edition = "2024"; import option "o.proto"; option features.utf8_validation = NONE;
+        export message M { reserved a, b; extensions 10 to 20; string id = 1 [default = "x"]; E e = 2; }
+        local enum E { option features.enum_type = CLOSED; ONE = 1; }"#;
+    for schema in [text, &BASE64_STANDARD.encode(compiled)] {
+        assert_eq!(shown_with("PROTOBUF", schema, b"\0\n\x01a").await.unwrap(), r#"{"id":"a"}"#);
+        assert_eq!(encoder::encoded("PROTOBUF", schema, r#"{"id":""}"#).await.unwrap(), b"\0\n\0");
+    }
+}
+
+#[tokio::test]
+async fn edition_or_syntax_that_is_not_supported_is_named() {
+    let text = "edition = '2023'; message M { M m = 1 [features.message_encoding = DELIMITED]; }";
+    assert_refused(shown_with("PROTOBUF", text, &[0, 11, 12]).await, "edition 2023");
+
+    let compiled = BASE64_STANDARD.encode(b"B\x05\x92\x03\x02\x28\x02b\x08editionsp\xe8\x07");
+    for schema in [text, &compiled] {
+        assert_refused(
+            encoder::read_back("PROTOBUF", schema, "{}").await,
+            "DELIMITED of Protobuf edition 2023",
+        );
+    }
+    assert_refused(
+        shown_with("PROTOBUF", BASE64_STANDARD.encode(b"b\x06proto4"), &[0]).await,
+        "\"proto4\" is not known",
+    );
+}

@@ -86,9 +86,9 @@ async fn outage_holds_for_all_ids_but_the_known_ones() {
 async fn silent_registry_costs_one_time_limit() {
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut decoder = decoder_for(&settings(&format!("http://{}", silent.local_addr().unwrap())));
-    decoder.timeout = Duration::from_millis(50);
+    decoder.registry.timeout = Duration::from_millis(50);
     assert_refused(shown(&decoder, 1, b"").await, "no response within 50ms");
-    decoder.timeout = Duration::from_secs(600);
+    decoder.registry.timeout = Duration::from_secs(600);
     assert_refused(shown(&decoder, 2, b"").await, "no response within 50ms");
 }
 
@@ -132,4 +132,37 @@ async fn cycle_of_references_is_refused() {
     registry.add("/subjects/b/versions/1", "PROTOBUF", "import 'a';", &["a"]);
     assert_refused(shown(&registry.decoder(), 1, &[0]).await, "cycle");
     assert_eq!(registry.requests().len(), 3);
+}
+
+#[tokio::test]
+async fn soft_deleted_reference_is_found() {
+    let registry = MockRegistry::start().await;
+    registry.add("/schemas/ids/1", "AVRO", json!("int"), &["old"]);
+    registry.add("/subjects/old/versions/1?deleted=true", "AVRO", json!("int"), &[]);
+    assert_eq!(shown(&registry.decoder(), 1, &[2]).await.unwrap(), "1");
+}
+
+#[tokio::test]
+async fn references_are_fetched_at_the_same_time() {
+    let registry = MockRegistry::start().await;
+    let names = ["a", "b", "c", "d", "e", "f", "g", "h"];
+    registry.add("/schemas/ids/1", "AVRO", json!("int"), &names);
+    for name in names {
+        registry.add(&format!("/subjects/{name}/versions/1"), "AVRO", json!("int"), &[]);
+    }
+
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let decoder = decoder_for(&settings(&format!("http://{}", listener.local_addr().unwrap())));
+    let respond_when_all_wait = async {
+        respond(listener.accept().await.unwrap().0, &registry.state).await;
+        let mut waiting = Vec::new();
+        for _ in names {
+            waiting.push(listener.accept().await.unwrap().0);
+        }
+        for socket in waiting {
+            respond(socket, &registry.state).await;
+        }
+    };
+    let both = support::in_time(async { tokio::join!(shown(&decoder, 1, &[2]), respond_when_all_wait) });
+    assert_eq!(both.await.0.unwrap(), "1");
 }

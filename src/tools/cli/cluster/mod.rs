@@ -127,6 +127,7 @@ mod tests {
     use super::*;
     use crate::admin::cluster::report;
     use crate::admin::cluster::snapshot::{BrokerProblem, ClusterSnapshot, Disk};
+    use crate::admin::topic::in_sync::InSyncNeeds;
     use crate::client::StrBytes;
     use crate::client::messages::metadata_response::{
         MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
@@ -186,7 +187,7 @@ ID  ADDRESS         RACK  LEADERS  DISK     STATE
                 count: 1,
                 text: "/a is full".into(),
             }],
-            min_isr: BTreeMap::from([("t".to_owned(), 2)]),
+            in_sync: InSyncNeeds { min_isr: BTreeMap::from([("t".to_owned(), 2)]), ..InSyncNeeds::default() },
             ..seen(metadata)
         });
         assert!(!report.healthy);
@@ -227,8 +228,11 @@ cluster dev-7f3a  NOT HEALTHY  1 broker  1 topic  1 partition  1 under-replicate
         metadata.brokers.push(MetadataResponseBroker::default().with_node_id(BrokerId(1)));
         let min_isr = BTreeMap::from([("t".to_owned(), 2)]);
         let adding = BTreeMap::from([(("t".to_owned(), 0), vec![1])]);
-        let before = report(ClusterSnapshot { min_isr: min_isr.clone(), ..seen(metadata.clone()) });
+        let in_sync = InSyncNeeds { min_isr: min_isr.clone(), ..InSyncNeeds::default() };
+        let before = report(ClusterSnapshot { in_sync, ..seen(metadata.clone()) });
         assert_eq!((before.under_min_isr_partitions, before.under_replicated_partitions), (1, 1));
-        assert!(report(ClusterSnapshot { min_isr, adding, ..seen(metadata) }).healthy);
+        assert!(
+            report(ClusterSnapshot { in_sync: InSyncNeeds { min_isr, adding }, ..seen(metadata) }).healthy
+        );
     }
 }

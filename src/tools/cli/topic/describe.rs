@@ -40,13 +40,17 @@ pub async fn run(args: DescribeArgs) -> Outcome {
 
 fn page(topic: &Topic, usage: UsageArgs, format: Format) -> Screen {
     let behind = topic.partitions.iter().filter(|p| is_under_replicated(&p.replicas, &p.isr)).count();
-    let head = format!(
+    let mut head = format!(
         "topic {}  id {}  {}  replication factor {}  {behind} under-replicated",
         topic.name,
         topic.id.as_deref().unwrap_or("-"),
         count(topic.partitions.len(), "partition"),
         topic.replication_factor,
     );
+    let refusing = topic.partitions.iter().filter(|partition| partition.under_min_isr).count();
+    if refusing > 0 {
+        head += &format!("  {refusing} refusing writes with acks=all");
+    }
     let mut page =
         Screen::line(head) + partitions_table(std::slice::from_ref(topic), usage, format).render(format);
     let reports: Vec<_> = topic.partitions.iter().filter_map(|partition| partition.tiers.as_ref()).collect();
@@ -104,6 +108,7 @@ mod tests {
                 leader_epoch: Some(4),
                 replicas: vec![1, 2],
                 isr: vec![1],
+                under_min_isr: false,
                 offline_replicas: vec![],
                 start_offset: Some(3),
                 end_offset: Some(10),

@@ -52,7 +52,10 @@ pub async fn run(args: ListArgs) -> Outcome {
     args.common.output.list(&topics, table, |it| {
         let health = match (it.leaderless_partitions, it.under_replicated_partitions) {
             (0, 0) => "ok".to_owned(),
-            (0, behind) => format!("{behind} under-replicated"),
+            (0, behind) => match it.under_min_isr_partitions {
+                Some(refusing) => format!("{refusing} refusing writes"),
+                None => format!("{behind} under-replicated"),
+            },
             (none, _) => format!("{none} without leader"),
         };
         let cells = json!([it.name, it.partitions, it.replication_factor, health, it.id, it.internal]);

@@ -3,12 +3,14 @@
 use std::io::{IsTerminal as _, Read};
 use std::path::Path;
 
+use super::consume::decoding::RegistryArgs;
 use super::consume::format::RecordFormat;
 use super::meter::Meter;
 use crate::admin::client::records::Acks;
 use crate::cli::prelude::*;
 use crate::cli::terminal::input::{acks, codec};
 use crate::protocol::records::compression::Codec;
+use crate::records::produce::encoding::{Encoding, SchemaChoice};
 use crate::records::produce::input::LineFormat;
 use crate::records::produce::sender::Written;
 use crate::records::produce::{Producer, Sent, Settings, records};
@@ -39,7 +41,7 @@ pub struct ProduceArgs {
     #[arg(long, requires = "input", conflicts_with = "partition")]
     keep_partitions: bool,
     /// Split each line at the first SEP into key and value
-    #[arg(short = 'k', long, value_name = "SEP", conflicts_with = "key", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    #[arg(short = 'k', short_alias = 'K', long, value_name = "SEP", conflicts_with = "key", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     key_separator: Option<String>,
     /// Key of all records
     #[arg(long, value_name = "KEY")]
@@ -51,7 +53,7 @@ pub struct ProduceArgs {
     #[arg(short = 'Z', long = "null")]
     null: bool,
     /// Write to this partition
-    #[arg(long, value_name = "N")]
+    #[arg(short = 'p', long, value_name = "N")]
     partition: Option<i32>,
     /// Compression of batches
     #[arg(short = 'z', long, value_name = "CODEC", default_value = "none", value_parser = codec)]
@@ -66,7 +68,47 @@ pub struct ProduceArgs {
     #[arg(long)]
     idempotent: bool,
     #[command(flatten)]
+    encode: EncodeArgs,
+    #[command(flatten)]
     common: CommonArgs,
+}
+
+#[derive(Debug, clap::Args)]
+struct EncodeArgs {
+    /// Encode JSON with the latest schemas of the subjects TOPIC-value and, if it exists, TOPIC-key
+    #[arg(long, requires = "schema_registry")]
+    encode: bool,
+    /// With --encode: another subject for values
+    #[arg(long, value_name = "NAME", requires = "encode")]
+    value_subject: Option<String>,
+    /// With --encode: another subject for keys
+    #[arg(long, value_name = "NAME", requires = "encode")]
+    key_subject: Option<String>,
+    /// With --encode: the Protobuf message of values, if several fit
+    #[arg(long, value_name = "NAME", requires = "encode")]
+    value_message: Option<String>,
+    /// With --encode: the Protobuf message of keys, if several fit
+    #[arg(long, value_name = "NAME", requires = "encode")]
+    key_message: Option<String>,
+    #[command(flatten)]
+    registry: RegistryArgs,
+}
+
+impl EncodeArgs {
+    /// `None` without `--encode`.
+    async fn encoding(&self, topic: &str) -> Outcome<Option<Encoding>> {
+        if !self.encode {
+            return Ok(None);
+        }
+
+        let key = SchemaChoice { subject: self.key_subject.clone(), message: self.key_message.clone() };
+        let value = SchemaChoice { subject: self.value_subject.clone(), message: self.value_message.clone() };
+        let encoding = Encoding::load(&self.registry.decoder()?, topic, &key, &value).await?;
+        for encoder in encoding.key.iter().chain([&encoding.value]) {
+            message!("encoding with schema {} of subject {}", encoder.schema_id, encoder.subject);
+        }
+        Ok(Some(encoding))
+    }
 }
 
 /// What was written, as `-o json` prints it.
@@ -79,8 +121,11 @@ struct Produced<'a> {
 
 /// Runs the command.
 pub async fn run(args: ProduceArgs) -> Outcome {
+    args.explain_habits();
+    let encoding = args.encode.encoding(&args.topic).await?;
     let settings = args.settings();
-    let producer = Producer::open(connect(&args.common.connect).await?, &settings).await?;
+    let producer =
+        Producer::open(connect(&args.common.connect).await?, &settings).await?.with_encoding(encoding);
     let input = args.open_input()?;
 
     let size_bytes = read::size_of_file(Path::new(args.file.as_deref().unwrap_or("/dev/stdin")));
@@ -103,6 +148,17 @@ pub async fn run(args: ProduceArgs) -> Outcome {
 }
 
 impl ProduceArgs {
+    /// In kcat and rpk, `-k` is the key. A separator seldom has letters or digits.
+    fn explain_habits(&self) {
+        if let Some(separator) =
+            self.key_separator.as_ref().filter(|text| text.contains(char::is_alphanumeric))
+        {
+            message!(
+                "warning: -k is the separator: each line is split at {separator:?} into key and value; --key gives all records one key"
+            );
+        }
+    }
+
     fn settings(&self) -> Settings {
         Settings {
             topic: self.topic.clone(),

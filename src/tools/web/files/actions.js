@@ -3,8 +3,11 @@
 import { session } from "./account.js";
 import { to } from "./address.js";
 import { Failure, post } from "./api.js";
-import { field, form, h, problems, show, state } from "./dom.js";
+import { field, form, h, problems, select, show, state } from "./dom.js";
 import { table } from "./table.js";
+
+export const ROLES = /** @type {const} */ (["key", "value"]);
+const FORMS = { automatic: "automatic (schema)", raw: "raw text", int32: "int32", int64: "int64" };
 
 /**
  * A folded form. While its request is on the way, it cannot be sent again.
@@ -57,20 +60,46 @@ export function produceAction(topic, done) {
   const submit = async (/** @type {Record<string, string>} */ values) => {
     if (values.null && values.value) throw new Error("a record has a value or null, not both");
     const record = { key: values.key || null, value: values.null ? null : values.value, headers: pairs(values.headers) };
-    const { partition, offset } = await post("produce", { topic, partition: numberOrNull(values.partition), ...record });
+    const schema = (/** @type {string} */ role) => ({
+      subject: values[`${role}_subject`]?.trim() || null,
+      message: values[`${role}_message`]?.trim() || null,
+    });
+    const forms = { key_as: values.key_as, value_as: values.value_as, key_schema: schema("key"), value_schema: schema("value") };
+    const stored = await post("produce", { topic, partition: numberOrNull(values.partition), ...record, ...forms });
     done();
-    return [h("p", {}, state(true, `written to partition ${partition} at offset ${offset}`))];
+
+    const encoded = ROLES.filter((role) => stored[`${role}_schema_id`]);
+    const schemas = encoded.map((role) => `, the ${role} with schema ${stored[`${role}_schema_id`]}`).join("");
+    return [h("p", {}, state(true, `written to partition ${stored.partition} at offset ${stored.offset}${schemas}`))];
   };
-  return action(
+  const schemaFields = ROLES.flatMap((role) => [
+    field(`Subject of the ${role}`, h("input", { name: `${role}_subject`, placeholder: `${topic}-${role}` })),
+    field(`Protobuf message of the ${role}`, h("input", { name: `${role}_message`, placeholder: "the one that fits" })),
+  ]);
+  const keyForm = select("key_as", FORMS);
+  let isKeyFormChosen = false;
+  keyForm.addEventListener("change", () => (isKeyFormChosen = true));
+
+  const produce = action(
     "Produce a record",
     submit,
     field("Key", h("input", { name: "key", placeholder: "null" })),
+    field("Write key as", keyForm),
     field("To partition", h("input", { type: "number", name: "partition", min: 0, placeholder: "by key" })),
     field("Value", h("textarea", { name: "value", rows: 3 })),
     field("Headers", h("textarea", { name: "headers", rows: 2, placeholder: "NAME=VALUE on each line" })),
+    field("Write value as", select("value_as", FORMS)),
     h("label", {}, h("input", { type: "checkbox", name: "null" }), "Null (a tombstone)"),
     h("button", {}, "Produce"),
+    h("details", {}, h("summary", {}, "Other schemas"), schemaFields),
   );
+  return {
+    ...produce,
+    /** A key that is shown as a number must not be written back as text. @param {string} shownAs */
+    suggestKeyForm(shownAs) {
+      if (!isKeyFormChosen) keyForm.value = shownAs in FORMS ? shownAs : "automatic";
+    },
+  };
 }
 
 export function createAction() {

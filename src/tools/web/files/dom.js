@@ -87,6 +87,12 @@ export function field(label, control) {
   return h("label", {}, label, control);
 }
 
+/** @param {string} name @param {Record<string, string>} labels By value; the first one is the default. */
+export function select(name, labels) {
+  const options = Object.entries(labels).map(([value, label]) => h("option", { value }, label));
+  return h("select", { name }, options);
+}
+
 /**
  * @param {(values: Record<string, string>) => void} submit
  * @param {Child[]} children

@@ -65,15 +65,40 @@ export function isBinary(data) {
   return data !== null && (typeof data !== "string" || /[\0-\x08\x0e-\x1a]/.test(data.slice(0, SHOWN_MAX)));
 }
 
+/** @param {NonNullable<Bytes>} data */
+function bytesOf(data) {
+  return typeof data === "string" ? new TextEncoder().encode(data) : Uint8Array.from(atob(data.base64), (char) => char.charCodeAt(0));
+}
+
+/** The integer of Java's serializers that has this size. @param {Bytes} data */
+export function integerType(data) {
+  const size = data === null ? 0 : bytesOf(data).length;
+  return size === 4 ? "int32" : size === 8 ? "int64" : undefined;
+}
+
+/**
+ * How the keys or the values of a topic are shown: "text", "int32", "int64" or "hex".
+ * @param {string} before The form of those that were shown earlier.
+ * @param {Bytes[]} all
+ */
+export function automaticForm(before, all) {
+  const present = all.filter((data) => data !== null);
+  if (before === "text" && !present.some(isBinary)) return "text";
+
+  const type = before === "text" ? integerType(present[0] ?? null) : before;
+  return type && present.every((data) => integerType(data) === type) ? type : "hex";
+}
+
 /**
  * A key, a header or a value. A text that is no JSON is shown as it is.
  * @param {NonNullable<Bytes>} data
- * @param {string | null} form "text", "json" or "hex"
+ * @param {string | null} form "text", "json", "hex", or the `integerType` of the data
  */
 export function content(data, form) {
-  const decoded = (/** @type {string} */ base64) => Uint8Array.from(atob(base64), (char) => char.charCodeAt(0));
-  if (form === "hex") return hex(typeof data === "string" ? new TextEncoder().encode(data) : decoded(data.base64));
-  const whole = typeof data === "string" ? data : new TextDecoder().decode(decoded(data.base64));
+  if (form === "hex") return hex(bytesOf(data));
+  if (form === "int32") return String(new DataView(bytesOf(data).buffer).getInt32(0));
+  if (form === "int64") return String(new DataView(bytesOf(data).buffer).getBigInt64(0));
+  const whole = typeof data === "string" ? data : new TextDecoder().decode(bytesOf(data));
   const text = whole.slice(0, SHOWN_MAX);
   return (form === "json" && isJson(whole) ? indented(text) : text) + rest(whole.length, "character");
 }

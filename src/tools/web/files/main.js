@@ -81,7 +81,9 @@ async function load() {
 async function ask(view) {
   gaps.clear();
   // Also if the view is refused, so that the user can log out.
-  visitor.show(await get("session"), Boolean(view.needsLogin));
+  const allowed = await get("session");
+  visitor.show(allowed, Boolean(view.needsLogin));
+  document.querySelector('header a[href="#/"]')?.toggleAttribute("hidden", allowed.overview === false);
   return view.load();
 }
 

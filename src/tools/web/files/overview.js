@@ -1,7 +1,8 @@
 // The cluster with its health, its traffic and its brokers; and one broker.
 
+import { session } from "./account.js";
 import { to } from "./address.js";
-import { Failure, get } from "./api.js";
+import { get } from "./api.js";
 import { facts, h, problems, show, state } from "./dom.js";
 import { bytes, number, short, stateLabel } from "./format.js";
 import { plot } from "./plot.js";
@@ -31,10 +32,12 @@ export function overview() {
     title: "Overview",
     elements: [health, rest],
     async load() {
-      cluster = await get("cluster").catch((/** @type {Error} */ error) => {
-        if (error instanceof Failure && error.status === 403) error.help.push("Topics and Groups show what you may see");
-        throw error;
-      });
+      if (session.access?.overview === false) {
+        location.replace(to("topics"));
+        return Infinity;
+      }
+
+      cluster = await get("cluster");
       // The health matters more, and names the cause.
       traffic = await get("traffic").catch(() => traffic);
       return pauseFor(cluster.partitions);

@@ -1,11 +1,11 @@
 // The records of a topic.
 
 import { loginHint } from "./account.js";
-import { produceAction } from "./actions.js";
+import { ROLES, produceAction } from "./actions.js";
 import { address, here, to } from "./address.js";
 import { get } from "./api.js";
-import { field, form, h, problems, show, state } from "./dom.js";
-import { content, count, isBinary, timestamp } from "./format.js";
+import { field, form, h, problems, select, show, state } from "./dom.js";
+import { automaticForm, content, count, integerType, isBinary, timestamp } from "./format.js";
 
 /** The most records on the page, and about their most characters. */
 const SHOWN = 100;
@@ -20,7 +20,7 @@ function wanted() {
   const [partition, from, word, name, next, previous] = ["partition", "from", "word", "name", "next", "previous"].map((it) =>
     options.get(it),
   );
-  const search = { partition, from: from === "newest" ? null : from, word, name, in: options.get("in") };
+  const search = { partition, from: from === "newest" ? null : from, word, name, in: options.get("in"), exact: options.has("exact") };
   return { search, next, previous, live: options.has("live"), form: options.get("form") };
 }
 
@@ -123,8 +123,8 @@ function hasPartitionBack(now, before) {
 /** @param {string} topic @param {() => void} reload @returns {View} */
 export function records(topic, reload) {
   let search = new Search(topic);
-  /** Once a key or a value of the topic was no text, all are shown in hex, also on other pages. */
-  const binary = { key: false, value: false };
+  /** Once a key or a value of the topic was no text, all are shown as integers or in hex, also on other pages. */
+  const automatic = { key: "text", value: "text" };
   const [choices, list] = [choicesForm(), h("div")];
   const restart = () => {
     search = new Search(topic);
@@ -152,25 +152,23 @@ export function records(topic, reload) {
         return restart();
       }
       if (search.isOutdated) return restart();
-      binary.key ||= search.records.some((it) => !it.key_decoded && isBinary(it.key));
-      binary.value ||= search.records.some((it) => !it.value_decoded && isBinary(it.value));
-      show(list, loginHint("records") || results(search, binary));
+      for (const role of ROLES) {
+        const undecoded = search.records.filter((it) => !it[`${role}_decoded`]).map((it) => it[role]);
+        automatic[role] = automaticForm(automatic[role], undecoded);
+      }
+      produce.suggestKeyForm(automatic.key);
+      show(list, loginHint("records") || results(search, automatic));
     },
   };
 }
 
-/** @param {string} name @param {Record<string, string>} labels By value; the first one is the default. */
-function select(name, labels) {
-  const options = Object.entries(labels).map(([value, label]) => h("option", { value }, label));
-  return h("select", { name }, options);
-}
-
 function choicesForm() {
-  const shownAs = select("form", { "": "automatic", text: "text", json: "JSON", hex: "hex" });
+  const shownAs = select("form", { "": "automatic", text: "text", json: "JSON", hex: "hex", integer: "integer" });
   const live = h("input", { type: "checkbox", name: "live" });
   const element = form(
-    (values) => (location.hash = here({ live: null, next: null, previous: null, ...values, from: values.from?.trim() })),
+    (values) => (location.hash = here({ live: null, exact: null, next: null, previous: null, ...values, from: values.from?.trim() })),
     field("Word", h("input", { type: "search", name: "word", maxlength: 200 })),
+    h("label", {}, h("input", { type: "checkbox", name: "exact" }), "Exact"),
     field("Search in", select("in", { "": "anything", key: "key", header: "headers", value: "value" })),
     field("Field or header", h("input", { name: "name", maxlength: 200, placeholder: "any; customer.id" })),
     field("From offset or time", h("input", { name: "from", placeholder: "newest; start, 42, 10m" })),
@@ -195,8 +193,8 @@ function fill(choices) {
   }
 }
 
-/** @param {Search} search @param {{ key: boolean, value: boolean }} binary */
-function results(search, binary) {
+/** @param {Search} search @param {{ key: string, value: string }} automatic */
+function results(search, automatic) {
   const { last, oldest, newest, records } = search;
   if (!last || !oldest || !newest) return [];
   const command = `ketcd topic consume ${search.query.topic} -n 1`;
@@ -214,7 +212,7 @@ function results(search, binary) {
   const progress =
     !search.isComplete && h("progress", { value: search.searched, max: search.searched + last.left, "aria-label": "searched" });
   const { form } = wanted();
-  const forms = { key: form ?? (binary.key ? "hex" : "text"), value: form ?? (binary.value ? "hex" : "text"), chosen: form };
+  const forms = { key: form ?? automatic.key, value: form ?? automatic.value, chosen: form };
   return [
     h("p", { class: "links" }, h("span", { class: "faint", role: !search.live && "status" }, search.status()), progress, links),
     h("div", {}, problems(missing)),
@@ -234,10 +232,19 @@ function card(record, forms) {
     h("dd", {}, h("pre", {}, parts)),
   ];
   const decodable = (/** @type {"key" | "value"} */ name) => {
+    const type = forms[name].startsWith("int") && integerType(record[name]);
+    if (type && (forms.chosen || !record[`${name}_decoded`])) {
+      return part(name, text(record[name], type), h("span", { class: "faint" }, ` · ${type}`));
+    }
+
     const decoded = forms.chosen === "hex" ? undefined : record[`${name}_decoded`];
     if (!decoded) return part(name, text(record[name], forms[name]));
     if (decoded.json === undefined) return part(name, text(record[name], "hex"), "\n", state(false, `not decoded: ${decoded.error}`));
-    return part(name, text(decoded.json, forms.chosen), h("span", { class: "faint" }, ` · schema ${decoded.schema_id}`));
+    return part(
+      name,
+      text(decoded.json, forms.chosen),
+      h("span", { class: "faint" }, ` · schema ${decoded.schema_id ?? decoded.schema_guid}`),
+    );
   };
   const time = record.timestamp === null ? "" : ` · ${timestamp(record.timestamp)}`;
   const mark = TRANSACTIONS[record.transaction ?? ""];

@@ -4,7 +4,7 @@ import { createAction } from "./actions.js";
 import { to } from "./address.js";
 import { get } from "./api.js";
 import { facts, h, problems, show, state, unknown } from "./dom.js";
-import { bytes, duration, number, stateLabel } from "./format.js";
+import { bytes, count, duration, number, stateLabel } from "./format.js";
 import { groupsTable, lagPause } from "./groups.js";
 import { pauseFor } from "./overview.js";
 import { SETTINGS } from "./settings.js";
@@ -28,7 +28,7 @@ const TIERS = [
 /** @type {[Column<ListedTopic>, ...Column<ListedTopic>[]]} */
 const TOPICS = [
   { name: "Name", value: (it) => it.name, cell: (it) => h("a", { href: to("topics", it.name) }, it.name), wraps: true },
-  { name: "Health", value: (it) => -it.leaderless_partitions * 1e6 - it.under_replicated_partitions, cell: health },
+  { name: "Health", value: (it) => -severity(it), cell: health },
   { name: "Partitions", value: (it) => it.partitions, unit: number },
   { name: "Replicas", value: (it) => it.replication_factor, unit: number },
   ...USAGE,
@@ -66,8 +66,21 @@ function sum(rows, amount) {
 }
 
 /** @param {ListedTopic} topic */
-function health({ leaderless_partitions: leaderless, under_replicated_partitions: behind }) {
+function severity(topic) {
+  return topic.leaderless_partitions * 1e10 + (topic.under_min_isr_partitions ?? 0) * 1e5 + topic.under_replicated_partitions;
+}
+
+/** @param {Partition[]} partitions */
+function refusedWrites(partitions) {
+  const refusing = partitions.filter((it) => it.under_min_isr).length;
+  const cause = "fewer replicas are in sync than min.insync.replicas asks for; see ketcd cluster health";
+  return refusing > 0 && problems([`writes with acks=all are refused in ${count(refusing, "partition")}: ${cause}`]);
+}
+
+/** @param {ListedTopic} topic */
+function health({ leaderless_partitions: leaderless, under_min_isr_partitions: refusing, under_replicated_partitions: behind }) {
   if (leaderless > 0) return state(false, `${leaderless} without leader`);
+  if (refusing) return state(false, `${refusing} refusing writes`);
   return behind > 0 ? state(false, `${behind} under-replicated`) : state(true, "ok");
 }
 
@@ -126,7 +139,7 @@ export function topic(name) {
       const note = (/** @type {string} */ text) => h("p", { class: "faint" }, text);
       show(
         content,
-        [summary, h("h2", {}, "Partitions"), ...rows],
+        [summary, h("div", {}, refusedWrites(partitions)), h("h2", {}, "Partitions"), ...rows],
         [h("h2", {}, "Consumer groups"), typeof groups === "string" ? note(groups) : groupsTable(groups)],
         [h("h2", {}, "Settings"), typeof settings === "string" ? note(settings) : table("Settings", SETTINGS, settings)],
       );

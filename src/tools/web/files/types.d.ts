@@ -32,7 +32,7 @@ interface Routes {
 }
 
 interface Actions {
-  produce: { partition: number; offset: number };
+  produce: { partition: number; offset: number; key_schema_id?: number; value_schema_id?: number };
   create: { name: string };
   preview: Move[];
   reset: Move[];
@@ -104,6 +104,7 @@ interface ListedTopic extends Usage {
   replication_factor: number;
   leaderless_partitions: number;
   under_replicated_partitions: number;
+  under_min_isr_partitions?: number;
   cleanup_policy?: string;
   retention_ms?: number;
   retention_bytes?: number;
@@ -120,6 +121,7 @@ interface Partition extends Usage {
   leader: number | null;
   replicas: number[];
   isr: number[];
+  under_min_isr?: boolean;
   start_offset: number | null;
   end_offset: number | null;
   tiers?: { local_start: number; local_size_bytes: number; remote: { size_bytes: number } | null };
@@ -185,7 +187,7 @@ interface OpenTransaction {
   age_ms: number | null;
 }
 
-type Access = RecordAccess & { logged_in_as: string | null; offers_login: boolean; actions: boolean };
+type Access = RecordAccess & { logged_in_as: string | null; offers_login: boolean; actions: boolean; overview: boolean };
 
 type RecordAccess = { records: "open" } | { records: "login"; user: string | null } | { records: "unavailable"; reason: string };
 
@@ -204,7 +206,8 @@ interface KafkaRecord {
 }
 
 interface Decoded {
-  schema_id: number;
+  schema_id?: number;
+  schema_guid?: string;
   /** As text: see `api.js`. */
   json?: string;
   error?: string;

@@ -1,4 +1,4 @@
-//! `ketcd topic consume --decode`.
+//! `ketcd topic consume --decode`, and the options that name a schema registry.
 
 use std::path::PathBuf;
 
@@ -11,6 +11,12 @@ pub struct DecodeArgs {
     /// Print Avro, Protobuf and JSON Schema records as JSON, with the schemas of a registry
     #[arg(long, requires = "schema_registry")]
     decode: bool,
+    #[command(flatten)]
+    registry: RegistryArgs,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct RegistryArgs {
     /// URL of the registry; its USER:PASSWORD is in KETCD_SCHEMA_REGISTRY_BASIC_AUTH_USER_INFO
     #[arg(long, value_name = "URL", env = "KETCD_SCHEMA_REGISTRY_URL", hide_env_values = true)]
     schema_registry: Option<String>,
@@ -22,12 +28,20 @@ pub struct DecodeArgs {
 impl DecodeArgs {
     /// `None` without `--decode`.
     pub fn decoding(self) -> Outcome<Option<Decoding>> {
-        let Some(url) = self.schema_registry.filter(|_| self.decode) else { return Ok(None) };
+        if !self.decode {
+            return Ok(None);
+        }
+        Ok(Some(Decoding::new(self.registry.decoder()?, |warning| message!("warning: {warning}"))))
+    }
+}
+
+impl RegistryArgs {
+    pub fn decoder(&self) -> Outcome<Decoder> {
+        let url = self.schema_registry.clone().unwrap_or_default();
         let login =
             std::env::var("KETCD_SCHEMA_REGISTRY_BASIC_AUTH_USER_INFO").ok().filter(|it| !it.is_empty());
         let settings =
-            RegistrySettings { url, login: login.map(Into::into), ca_file: self.schema_registry_ca };
-        let decoder = Decoder::new(&settings).map_err(Error::invalid)?;
-        Ok(Some(Decoding::new(decoder, |warning| message!("warning: {warning}"))))
+            RegistrySettings { url, login: login.map(Into::into), ca_file: self.schema_registry_ca.clone() };
+        Decoder::new(&settings).map_err(Error::invalid)
     }
 }

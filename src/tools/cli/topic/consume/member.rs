@@ -45,6 +45,11 @@ impl Member {
         Self { group, from, ..Self::default() }
     }
 
+    /// Whether it has just joined, and begins all its partitions at their end because the group has no offsets.
+    pub fn begins_at_end(&self) -> bool {
+        self.from == Start::End && self.committed.is_empty()
+    }
+
     /// Notes that all records before these offsets have left this process.
     pub fn mark_consumed(&mut self, offsets: &BTreeMap<i32, i64>) {
         self.read.clone_from(offsets);

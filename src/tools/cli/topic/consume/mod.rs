@@ -1,13 +1,16 @@
 //! `ketcd topic consume`: prints the records of a topic to stdout.
 
-mod decoding;
+pub(super) mod decoding;
 pub mod format;
+mod idle;
 mod member;
 
 use std::io::IsTerminal as _;
+use std::time::Duration;
 
 use self::decoding::DecodeArgs;
 use self::format::{Pattern, RecordFormat};
+use self::idle::{IdleTimeout, Round};
 use self::member::Member;
 use super::meter::Meter;
 use crate::admin::client::no_leader;
@@ -15,8 +18,9 @@ use crate::admin::client::offsets::Isolation;
 use crate::admin::client::start::Start;
 use crate::cli::prelude::*;
 use crate::cli::signals::StopSignals;
-use crate::records::printer::Printer;
+use crate::records::printer::{Decoding, Printer};
 use crate::records::reading::TopicReader;
+use crate::types::Clock;
 
 pub use crate::records::reading;
 
@@ -46,14 +50,17 @@ pub struct ConsumeArgs {
     #[arg(short = 'g', long, value_name = "GROUP", conflicts_with = "partition", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     group: Option<String>,
     /// Only this partition (repeatable)
-    #[arg(long, value_name = "N")]
+    #[arg(short = 'p', long, value_name = "N", value_delimiter = ',')]
     partition: Vec<i32>,
     /// Stop after this many records
-    #[arg(short = 'n', long, value_name = "N")]
+    #[arg(short = 'n', short_alias = 'c', long, value_name = "N")]
     count: Option<u64>,
     /// Stop at the offsets that are the end when the command starts
     #[arg(short = 'e', long)]
     exit_at_end: bool,
+    /// Stop when no record has come for this long, such as 10s
+    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    idle_timeout: Option<Duration>,
     /// Leave out aborted transactions, and stop before open ones
     #[arg(long)]
     read_committed: bool,
@@ -69,8 +76,27 @@ pub struct ConsumeArgs {
     connect: ConnectArgs,
 }
 
+/// kcat and rpk begin at the start.
+const NOTHING_BEFORE_END: &str = "warning: reading begins at the end of the topic, where -e stops it; --from start reads the records before it";
+
+impl ConsumeArgs {
+    /// Says what was understood of options that mean something else in kcat and rpk.
+    fn explain_habits(&self) {
+        let constant = self.format.constant().map(String::from_utf8_lossy);
+        if let Some(text) = constant.filter(|text| text.contains(char::is_alphanumeric)) {
+            message!(
+                "warning: --format has no field such as %s, so each record is printed as {text:?}; -o json prints JSON"
+            );
+        }
+        if self.exit_at_end && self.from == Start::End && !self.from_beginning && self.group.is_none() {
+            message!("{NOTHING_BEFORE_END}");
+        }
+    }
+}
+
 /// Runs the command.
 pub async fn run(args: ConsumeArgs) -> Outcome {
+    args.explain_habits();
     let decoding = args.decode.decoding()?;
     let mut cluster = connect(&args.connect).await?;
     if args.read_committed {
@@ -86,7 +112,7 @@ pub async fn run(args: ConsumeArgs) -> Outcome {
     let printer = Printer {
         left: args.count.unwrap_or(u64::MAX),
         pattern: (args.output == RecordFormat::Plain).then_some(args.format),
-        decoding,
+        decoding: if args.group.is_some() { decoding.map(Decoding::for_group) } else { decoding },
         out: output::stdout(),
         is_terminal: std::io::stdout().is_terminal(),
         records: 0,
@@ -96,7 +122,10 @@ pub async fn run(args: ConsumeArgs) -> Outcome {
         reader: TopicReader::new(topic, next, args.exit_at_end.then_some(ends), printer),
         // The records themselves show the progress on a terminal.
         meter: Meter::start("consumed", std::io::stderr().is_terminal() && !std::io::stdout().is_terminal()),
-        says_that_it_waits: std::io::stderr().is_terminal() && !args.exit_at_end,
+        says_that_it_waits: std::io::stderr().is_terminal()
+            && !args.exit_at_end
+            && args.idle_timeout.is_none(),
+        idle: args.idle_timeout.map(|limit| IdleTimeout::new(limit, cluster.timeout)),
     };
 
     if let Some(group) = args.group {
@@ -105,7 +134,7 @@ pub async fn run(args: ConsumeArgs) -> Outcome {
     if leaderless.is_some() {
         message!("warning: partitions without a leader are not read: see ketcd cluster health");
     }
-    while !consumer.reader.is_done() {
+    while !consumer.is_done() {
         consumer.print(&mut cluster).await?;
     }
     // A script must not take the records of the other partitions for the whole topic.
@@ -123,12 +152,19 @@ async fn in_group(mut consumer: Consumer, mut member: Member, cluster: &mut Clus
                 // The topic may have new partitions.
                 consumer.reader.topic = cluster.topic(&consumer.reader.name).await?;
                 consumer.reader.next = offsets;
+                consumer.idle.iter_mut().for_each(IdleTimeout::restart);
+                if member.begins_at_end() && consumer.reader.is_at_end() {
+                    message!("{NOTHING_BEFORE_END}, in a group without offsets");
+                }
             }
-            if consumer.reader.is_done() {
+            if consumer.is_done() {
                 return Ok(());
             }
             consumer.print(cluster).await?;
             member.mark_consumed(&consumer.reader.next);
+            if let Some(failure) = consumer.reader.sink.failure() {
+                return Err(failure.clone());
+            }
         }
     };
     let read: Outcome = tokio::select! {
@@ -146,15 +182,24 @@ struct Consumer {
     meter: Meter,
     /// Until it has said so.
     says_that_it_waits: bool,
+    idle: Option<IdleTimeout>,
 }
 
 impl Consumer {
+    fn is_done(&self) -> bool {
+        self.reader.is_done() || self.idle.as_ref().is_some_and(IdleTimeout::is_over)
+    }
+
     /// Prints what the leaders return. A broker that restarts is back soon; the offsets are kept in this process.
     async fn print(&mut self, cluster: &mut Cluster) -> Outcome {
         retry(Some(cluster.timeout), async || {
+            let began = Clock::system().elapsed();
             let read = self.reader.print_round(cluster).await;
             match &read {
-                Ok(()) => self.report(),
+                Ok(()) => {
+                    self.note_round(began);
+                    self.report();
+                }
                 Err(error) if error.kind == ErrorKind::Unreachable => {
                     message!("{}; looking for another leader", error.cause);
                 }
@@ -163,6 +208,18 @@ impl Consumer {
             read
         })
         .await
+    }
+
+    fn note_round(&mut self, began: Duration) {
+        if let Some(idle) = &mut self.idle {
+            let ended = Clock::system().elapsed();
+            idle.note(&Round {
+                began,
+                ended,
+                records: self.reader.sink.records,
+                is_behind: self.reader.is_behind(),
+            });
+        }
     }
 
     /// Tells a terminal how far the end is.

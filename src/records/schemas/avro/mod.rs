@@ -1,19 +1,26 @@
 //! Avro. Unions are shown without a wrapper, and logical types as people write them.
 
+mod from_json;
+mod names;
+mod times;
+
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use apache_avro::reader::datum::GenericDatumReader;
 use apache_avro::schema::{NamesRef, ResolvedSchema};
 use apache_avro::types::Value;
+use apache_avro::writer::datum::GenericDatumWriter;
 use apache_avro::{BigDecimal, Schema, util};
-use jiff::tz::Offset;
-use jiff::{SignedDuration, Timestamp};
+use jiff::SignedDuration;
+use jiff::civil::DateTime;
 use serde_json::json;
 
+use self::from_json::Reader;
 use super::NAME_BYTES_MAX;
+use super::input::{Budget, Input};
 use super::json::{DEPTH_MAX, JsonWriter};
-use super::registry::Sources;
+use super::registry::{Purpose, Sources};
 
 /// The most memory for the values of a record. Items such as nulls have no bytes, so the record's size is no limit.
 const MEMORY_MAX: usize = 16 << 20;
@@ -33,6 +40,8 @@ const ATTRIBUTES: &[&str] = &[
     "precision",
     "scale",
 ];
+/// The attribute that has the text of a default, where the parser does not check it.
+const DEFAULT: &str = "ketcd_default";
 
 /// A record with a field for each reference and a last one for the schema itself, so that each can use the names of those before it.
 pub struct AvroSchema(Schema);
@@ -42,10 +51,12 @@ impl AvroSchema {
         // These limits hold for the process. For the crate, a union and a reference are levels too.
         util::max_allocation_bytes(MEMORY_MAX);
         util::max_decode_recursion_depth(4 * DEPTH_MAX);
+        names::allow_all();
+
         let (mut fields, mut parts) = (Vec::new(), 0);
         for (index, (_, text)) in sources.files.iter().enumerate() {
             let mut schema = serde_json::from_str(text)?;
-            reduce(&mut schema, &mut parts)?;
+            reduce(&mut schema, sources.purpose, &mut parts)?;
             fields.push(json!({ "name": format!("file{index}"), "type": schema }));
         }
         let all = json!({ "type": "record", "name": "ketcd_files", "fields": fields });
@@ -53,8 +64,12 @@ impl AvroSchema {
     }
 
     pub fn decode(&self, mut payload: &[u8], json: &mut JsonWriter) -> Result<()> {
-        let Schema::Record(files) = &self.0 else { bail!("the schema is empty") };
-        let schema = &files.fields.last().context("the schema is empty")?.schema;
+        let schema = self.root()?;
+        // Confluent's serializers write bytes alone without their length.
+        if matches!(schema, Schema::Bytes) {
+            return json.bytes(payload);
+        }
+
         let resolved = ResolvedSchema::new(&self.0)?;
         let reader =
             GenericDatumReader::builder(schema).resolved_writer_schemata(resolved.clone()).build()?;
@@ -62,21 +77,58 @@ impl AvroSchema {
         ensure!(payload.is_empty(), "{} bytes are left after the value", payload.len());
         write(&value, schema, resolved.get_names(), json)
     }
+
+    pub fn encode(&self, json: &[u8]) -> Result<Vec<u8>> {
+        let schema = self.root()?;
+        let resolved = ResolvedSchema::new(&self.0)?;
+        let reader = Reader { names: resolved.get_names(), is_default: false };
+        let value = match schema {
+            Schema::Bytes => return Input::parse(json)?.bytes(),
+            // People type a key without quotes.
+            Schema::String if !json.starts_with(b"\"") => Value::String(str::from_utf8(json)?.to_owned()),
+            _ => reader.read(Input::parse(json)?, schema, &mut Budget::default())?,
+        };
+
+        let writer =
+            GenericDatumWriter::builder(schema).resolved_schemata(resolved).validate(false).build()?;
+        Ok(writer.write_value_to_vec(value)?)
+    }
+
+    fn root(&self) -> Result<&Schema> {
+        let Schema::Record(files) = &self.0 else { bail!("the schema is empty") };
+        Ok(&files.fields.last().context("the schema is empty")?.schema)
+    }
 }
 
-/// Removes what decoding does not need, and checks the limits.
-fn reduce(schema: &mut serde_json::Value, parts: &mut usize) -> Result<()> {
+/// Removes what the purpose does not need, and checks the limits.
+fn reduce(schema: &mut serde_json::Value, purpose: Purpose, parts: &mut usize) -> Result<()> {
     *parts += 1;
     ensure!(*parts <= PARTS_MAX, "it has more than {PARTS_MAX} parts");
     match schema {
         serde_json::Value::String(name) => ensure!(name.len() <= NAME_BYTES_MAX, "a name is too long"),
-        serde_json::Value::Array(items) => items.iter_mut().try_for_each(|item| reduce(item, parts))?,
+        serde_json::Value::Array(items) => {
+            items.iter_mut().try_for_each(|item| reduce(item, purpose, parts))?
+        }
         serde_json::Value::Object(attributes) => {
-            // A string is readable as it is, and the crate would refuse one that is marked as a UUID and is none.
-            let is_string = attributes.get("type").is_some_and(|kind| kind == "string");
-            attributes
-                .retain(|key, _| ATTRIBUTES.contains(&key.as_str()) && !(is_string && key == "logicalType"));
-            attributes.values_mut().try_for_each(|value| reduce(value, parts))?;
+            match attributes.get("type").and_then(|kind| kind.as_str()) {
+                // A string is readable as it is, and the crate would refuse one that is marked as a UUID and is none.
+                Some("string") if purpose == Purpose::Decoding => {
+                    attributes.remove("logicalType");
+                }
+                Some("error") if attributes.contains_key("fields") => {
+                    attributes.insert("type".to_owned(), json!("record"));
+                }
+                _ => {}
+            }
+
+            let default = attributes.remove("default");
+            attributes.retain(|key, _| ATTRIBUTES.contains(&key.as_str()));
+            attributes.values_mut().try_for_each(|value| reduce(value, purpose, parts))?;
+            if let Some(default) = default
+                && purpose == Purpose::Encoding
+            {
+                attributes.insert(DEFAULT.to_owned(), json!(default.to_string()));
+            }
         }
         _ => {}
     }
@@ -110,10 +162,10 @@ fn write(value: &Value, schema: &Schema, names: &NamesRef, json: &mut JsonWriter
 
 fn write_scalar(value: &Value, json: &mut JsonWriter) -> Result<()> {
     use SignedDuration as Since;
-    let instant = |time: Timestamp| time.to_string();
-    let local = |time| Offset::UTC.to_datetime(time).to_string();
-    let date = |time| Offset::UTC.to_datetime(time).date().to_string();
-    let clock = |time| Offset::UTC.to_datetime(time).time().to_string();
+    let instant = |time: DateTime| format!("{time}Z");
+    let local = |time: DateTime| time.to_string();
+    let date = |time: DateTime| time.date().to_string();
+    let clock = |time: DateTime| time.time().to_string();
     match value {
         Value::Null => json.value(()),
         Value::Boolean(value) => json.value(value),
@@ -147,10 +199,10 @@ fn write_scalar(value: &Value, json: &mut JsonWriter) -> Result<()> {
 fn write_time(
     count: i64,
     since_epoch: fn(i64) -> SignedDuration,
-    text: fn(Timestamp) -> String,
+    text: fn(DateTime) -> String,
     json: &mut JsonWriter,
 ) -> Result<()> {
-    match Timestamp::from_duration(since_epoch(count)) {
+    match times::EPOCH.checked_add(since_epoch(count)) {
         Ok(time) => json.value(text(time)),
         Err(_) => json.value(count),
     }
