@@ -67,6 +67,15 @@ test("text is not written unasked if the schema cannot be had", async () => {
   assert.match(await (await withoutRegistry.post("produce", { topic: "orders", value: "{}" })).text(), /name a schema/);
 });
 
+test("integer values are written back as integers", async () => {
+  await broker.run("topic create sums -p 1");
+  await broker.produce("sums", [{ value: bytes("0000002a") }]);
+  const page = await openForm("sums");
+  await sees(page, "42 · int32");
+  await produce(page, "43");
+  await sees(page, "43 · int32");
+});
+
 test("integer keys are shown, written and found as numbers", async () => {
   const keys = ["000000000000002a", "0000018bcfe56800", "0000000001312d00", "ffffffffffffffff"];
   await broker.produce(

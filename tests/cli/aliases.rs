@@ -22,7 +22,7 @@ fn options_of_kafkas_tools_work() {
 #[test]
 fn short_options_of_kcat_work() {
     let broker = Broker::start_ephemeral(&["--topic", "a:3"]);
-    let produced = broker.run_with(&["topic", "produce", "a", "-p", "2", "-K:"], "k:one\nk:two\n");
+    let produced = broker.run_with(&["topic", "produce", "a", "-p", "2", r"-K\t"], "k\tone\nk\ttwo\n");
     assert_eq!(produced.stderr, "produced 2 records to a\n");
 
     let read =
@@ -38,6 +38,7 @@ fn option_with_another_meaning_in_kcat_says_what_was_understood() {
 
     for (words, printed, said) in [
         ("topic consume a --from start -e --format json", "json", "-o json"),
+        ("topic consume a -c 0", "", "no limit"),
         ("topic consume a -e", "", "--from start"),
         ("topic consume a -e -g new", "", "--from start"),
     ] {
@@ -76,6 +77,7 @@ fn wrong_option_names_the_right_one() {
         ("topic consume a -o beginning", "'--from'"),
         ("topic consume a -o -5", "'--from'"),
         ("topic consume a --timeout-ms 5", "'--idle-timeout'"),
+        ("topic produce a -p -1", "'--partition'"),
         ("topic produce a -c 5", "'head -n N'"),
         ("topic --list", "'list'"),
     ] {

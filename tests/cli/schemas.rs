@@ -46,7 +46,7 @@ impl Setup {
 #[test]
 fn group_commits_nothing_that_it_could_not_decode_without_the_registry() {
     let setup = Setup::start();
-    setup.run("topic produce t", "before\n\0\0\0\0\x01\x02\nafter\n").ok();
+    setup.broker.run_with(&["topic", "produce", "t"], "before\n\0\0\0\0\x01\x02\nafter\n").ok();
 
     for (status, code, printed) in [
         (StatusCode::SERVICE_UNAVAILABLE, 75, "before\n"),
@@ -57,6 +57,12 @@ fn group_commits_nothing_that_it_could_not_decode_without_the_registry() {
         let ended = setup.run("topic consume t --group g --from start -e --decode", "");
         assert!(ended.code == code && ended.stdout == printed, "{status}: {ended:?}");
     }
+}
+
+#[test]
+fn registry_without_encode_is_refused() {
+    let ended = Setup::start().run("topic produce t", "");
+    assert!(ended.code == 2 && ended.stderr.contains("needs --encode"), "{ended:?}");
 }
 
 #[test]
@@ -84,7 +90,7 @@ fn record_with_its_schema_in_a_header_is_decoded_changed_and_encoded() {
     let setup = Setup::start();
     let record =
         json!({ "value": "\x02", "headers": [{ "key": "__value_schema_id", "value": "\x01".repeat(17) }] });
-    setup.run("topic produce t -i json", &record.to_string()).ok();
+    setup.broker.run_with(&["topic", "produce", "t", "-i", "json"], &record.to_string()).ok();
 
     let mut printed = setup.run("topic consume t --from start -e --decode -o json", "").json();
     let guid = "01010101-0101-0101-0101-010101010101";

@@ -1,8 +1,12 @@
-//! Checks JSON against the common keywords of JSON Schema. Other keywords allow everything.
+//! Checks JSON against a JSON Schema. What is not checked allows everything.
 //!
 //! Validating crates have no limit of steps or depth, so a schema with many `$ref` could overflow the broker's stack.
 
-use anyhow::{Context as _, Result, bail, ensure};
+use std::cell::Cell;
+use std::collections::HashSet;
+
+use anyhow::{Context as _, Result, ensure};
+use apache_avro::BigDecimal;
 use regex::RegexBuilder;
 use serde_json::Value;
 
@@ -12,6 +16,15 @@ use super::registry::Sources;
 /// The most memory of a compiled `pattern`, and what it costs of the budget to compile one.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
 const PATTERN_WORK: usize = 16 << 10;
+const UNCHECKED: &[&str] = &[
+    "format",
+    "unevaluatedProperties",
+    "unevaluatedItems",
+    "minContains",
+    "maxContains",
+    "$dynamicRef",
+    "$recursiveRef",
+];
 
 /// The files with their names. The schema itself is the last.
 pub struct JsonSchema(Vec<(String, Value)>);
@@ -24,7 +37,7 @@ impl JsonSchema {
 
     pub fn check(&self, input: Input<'_>) -> Result<()> {
         let file = &self.0.last().context("the schema is empty")?.1;
-        Checker { all: self, file }.check(input, file, &mut Budget::default())
+        Checker { all: self, file, has_skipped: &Cell::new(false) }.check(input, file, &mut Budget::default())
     }
 }
 
@@ -33,6 +46,14 @@ struct Checker<'a> {
     all: &'a JsonSchema,
     /// The file in which `#` is resolved.
     file: &'a Value,
+    /// A rule was not checked, so what has passed may still be wrong.
+    has_skipped: &'a Cell<bool>,
+}
+
+enum Fit {
+    Yes,
+    Perhaps,
+    No(anyhow::Error),
 }
 
 impl Checker<'_> {
@@ -40,22 +61,46 @@ impl Checker<'_> {
         budget.descend(input, |budget| {
             ensure!(schema.as_bool() != Some(false), "the schema does not allow it");
             if let Some(reference) = schema.get("$ref").and_then(Value::as_str) {
-                return self.reference(input, reference, budget).unwrap_or(Ok(()));
+                let result = self.reference(input, reference, budget);
+                self.note_skipped(result.is_none());
+                return result.unwrap_or(Ok(()));
             }
 
             let value = serde_json::from_str(input.text())?;
             for (keyword, rule) in schema.as_object().into_iter().flatten() {
                 budget.spend(rule.as_array().map_or(0, Vec::len))?;
+                self.note_skipped(UNCHECKED.contains(&keyword.as_str()));
                 ensure!(allows(keyword, rule, &value), input.is_not(&format!("{keyword} {rule}")));
             }
 
             match value {
                 Value::Object(_) => self.properties(input, schema, budget)?,
                 Value::Array(_) => self.items(input, schema, budget)?,
-                Value::String(text) => check_pattern(&text, schema, budget)?,
+                Value::String(text) => self.pattern(&text, schema, budget)?,
                 _ => {}
             }
-            self.combinations(input, schema, budget)
+            self.combinations(input, schema, budget)?;
+            self.conditions(input, schema, budget)
+        })
+    }
+
+    fn note_skipped(self, has_skipped: bool) {
+        self.has_skipped.set(self.has_skipped.get() || has_skipped);
+    }
+
+    /// Checks a schema that the input need not fit.
+    fn attempt(self, input: Input<'_>, schema: &Value, budget: &mut Budget) -> Result<Fit> {
+        let has_skipped = Cell::new(false);
+        let result = Checker { all: self.all, file: self.file, has_skipped: &has_skipped }
+            .check(input, schema, budget);
+        self.note_skipped(has_skipped.get());
+        // The end of the budget must not pass for a misfit.
+        budget.spend(0)?;
+
+        Ok(match result {
+            Ok(()) if has_skipped.get() => Fit::Perhaps,
+            Ok(()) => Fit::Yes,
+            Err(error) => Fit::No(error),
         })
     }
 
@@ -72,45 +117,122 @@ impl Checker<'_> {
 
     fn properties(self, input: Input<'_>, schema: &Value, budget: &mut Budget) -> Result<()> {
         let fields = input.object()?;
-        for name in list(schema, "required").iter().filter_map(Value::as_str) {
-            ensure!(fields.contains_key(name), "the field {name:?} is missing");
-        }
-
-        let has_patterns = schema.get("patternProperties").is_some();
-        let additional = if has_patterns { None } else { schema.get("additionalProperties") };
-        for (name, field) in fields {
-            if let Some(schema) = schema.get("properties").and_then(|all| all.get(&name)).or(additional) {
-                self.check(field, schema, budget).context(name)?;
+        let mut required = vec![list(schema, "required")];
+        for (name, field) in &fields {
+            self.property(name, *field, schema, budget).with_context(|| name.clone())?;
+            for keyword in ["dependencies", "dependentRequired", "dependentSchemas"] {
+                match schema.get(keyword).and_then(|all| all.get(name)) {
+                    Some(Value::Array(names)) => required.push(names),
+                    Some(dependent) => self.check(input, dependent, budget)?,
+                    None => {}
+                }
             }
         }
+
+        for name in required.into_iter().flatten().filter_map(Value::as_str) {
+            budget.spend(0)?;
+            ensure!(fields.contains_key(name), "the field {name:?} is missing");
+        }
         Ok(())
+    }
+
+    fn property(self, name: &str, field: Input<'_>, object: &Value, budget: &mut Budget) -> Result<()> {
+        if let Some(names) = object.get("propertyNames") {
+            self.check(Input::parse(&serde_json::to_vec(name)?)?, names, budget)?;
+        }
+
+        let mut schemas = Vec::from_iter(object.get("properties").and_then(|all| all.get(name)));
+        for (pattern, schema) in
+            object.get("patternProperties").and_then(Value::as_object).into_iter().flatten()
+        {
+            match self.matches(pattern, name, budget)? {
+                Some(true) => schemas.push(schema),
+                Some(false) => {}
+                None => schemas.push(&Value::Bool(true)),
+            }
+        }
+        if schemas.is_empty() {
+            schemas.extend(object.get("additionalProperties"));
+        }
+        schemas.into_iter().try_for_each(|schema| self.check(field, schema, budget))
     }
 
     fn items(self, input: Input<'_>, schema: &Value, budget: &mut Budget) -> Result<()> {
-        for (index, item) in input.array()?.into_iter().enumerate() {
-            let own = list(schema, "prefixItems").get(index).or(list(schema, "items").get(index));
-            if let Some(schema) = own.or(schema.get("items")) {
-                self.check(item, schema, budget).context(index)?;
+        let items = input.array()?;
+        let is_tuple = schema.get("items").is_some_and(Value::is_array);
+        let first = list(schema, if is_tuple { "items" } else { "prefixItems" });
+        let others = schema.get(if is_tuple { "additionalItems" } else { "items" });
+        for (index, item) in items.iter().enumerate() {
+            if let Some(schema) = first.get(index).or(others) {
+                self.check(*item, schema, budget).context(index)?;
             }
+        }
+
+        if let Some(wanted) = schema.get("contains")
+            && schema.get("minContains").and_then(Value::as_u64) != Some(0)
+        {
+            ensure!(
+                items.iter().any(|item| self.check(*item, wanted, budget).is_ok()),
+                "no item fits {wanted}"
+            );
         }
         Ok(())
     }
 
-    /// `oneOf` counts as `anyOf`, because its choices may differ only in keywords that are not checked.
     fn combinations(self, input: Input<'_>, schema: &Value, budget: &mut Budget) -> Result<()> {
         list(schema, "allOf").iter().try_for_each(|part| self.check(input, part, budget))?;
-        for keyword in ["anyOf", "oneOf"] {
-            let mut result = Ok(());
-            for choice in list(schema, keyword) {
-                budget.spend(0)?;
-                result = self.check(input, choice, budget);
-                if result.is_ok() {
-                    break;
-                }
-            }
-            result?;
-        }
+        self.count_fitting(input, list(schema, "anyOf"), budget)?;
+        ensure!(
+            self.count_fitting(input, list(schema, "oneOf"), budget)? <= 1,
+            "it fits several choices of oneOf"
+        );
         Ok(())
+    }
+
+    /// The number of choices that certainly fit. If none can fit, the error is that of the last one.
+    fn count_fitting(self, input: Input<'_>, choices: &[Value], budget: &mut Budget) -> Result<usize> {
+        let fits = choices.iter().map(|choice| self.attempt(input, choice, budget));
+        let mut fits = fits.collect::<Result<Vec<_>>>()?;
+        if fits.iter().all(|fit| matches!(fit, Fit::No(_)))
+            && let Some(Fit::No(error)) = fits.pop()
+        {
+            return Err(error);
+        }
+        Ok(fits.iter().filter(|fit| matches!(fit, Fit::Yes)).count())
+    }
+
+    fn conditions(self, input: Input<'_>, schema: &Value, budget: &mut Budget) -> Result<()> {
+        if let Some(forbidden) = schema.get("not") {
+            ensure!(
+                !matches!(self.attempt(input, forbidden, budget)?, Fit::Yes),
+                "it must not fit {forbidden}"
+            );
+        }
+
+        let Some(condition) = schema.get("if") else { return Ok(()) };
+        let branch = match self.attempt(input, condition, budget)? {
+            Fit::Yes => schema.get("then"),
+            Fit::No(_) => schema.get("else"),
+            Fit::Perhaps => None,
+        };
+        branch.map_or(Ok(()), |branch| self.check(input, branch, budget))
+    }
+
+    fn pattern(self, text: &str, schema: &Value, budget: &mut Budget) -> Result<()> {
+        let Some(pattern) = schema.get("pattern").and_then(Value::as_str) else { return Ok(()) };
+        ensure!(
+            self.matches(pattern, text, budget)? != Some(false),
+            "it does not match the pattern {pattern}"
+        );
+        Ok(())
+    }
+
+    /// `None` for a pattern that the crate does not compile, such as one with a look-ahead.
+    fn matches(self, pattern: &str, text: &str, budget: &mut Budget) -> Result<Option<bool>> {
+        budget.spend(PATTERN_WORK + pattern.len() + text.len())?;
+        let compiled = RegexBuilder::new(pattern).size_limit(PATTERN_BYTES_MAX).build().ok();
+        self.note_skipped(compiled.is_none());
+        Ok(compiled.map(|compiled| compiled.is_match(text)))
     }
 }
 
@@ -125,6 +247,7 @@ fn allows(keyword: &str, rule: &Value, value: &Value) -> bool {
     };
     let length = || value.as_str().map(|text| text.chars().count() as f64);
     let items = value.as_array().map(|items| items.len() as f64);
+    let fields = value.as_object().map(|fields| fields.len() as f64);
     let equals = |other: &Value| {
         other == value || (other.is_f64() || value.is_f64()) && other.as_f64() == value.as_f64()
     };
@@ -142,6 +265,12 @@ fn allows(keyword: &str, rule: &Value, value: &Value) -> bool {
         ("maxLength", _) => holds(length(), f64::le),
         ("minItems", _) => holds(items, f64::ge),
         ("maxItems", _) => holds(items, f64::le),
+        ("minProperties", _) => holds(fields, f64::ge),
+        ("maxProperties", _) => holds(fields, f64::le),
+        ("multipleOf", _) => is_multiple(value, rule).unwrap_or(true),
+        ("uniqueItems", Value::Bool(true)) => {
+            value.as_array().is_none_or(|items| items.iter().collect::<HashSet<_>>().len() == items.len())
+        }
         _ => true,
     }
 }
@@ -159,13 +288,10 @@ fn has_type(value: &Value, name: &Value) -> bool {
     }
 }
 
-/// A pattern that the crate does not compile, such as one with a look-ahead, allows everything.
-fn check_pattern(text: &str, schema: &Value, budget: &mut Budget) -> Result<()> {
-    let Some(pattern) = schema.get("pattern").and_then(Value::as_str) else { return Ok(()) };
-    budget.spend(PATTERN_WORK + pattern.len())?;
-
-    match RegexBuilder::new(pattern).size_limit(PATTERN_BYTES_MAX).build() {
-        Ok(compiled) if !compiled.is_match(text) => bail!("it does not match the pattern {pattern}"),
-        _ => Ok(()),
-    }
+/// It divides decimals, because as floats 0.07 is no multiple of 0.01. `None` if the rule does not apply.
+fn is_multiple(value: &Value, step: &Value) -> Option<bool> {
+    let decimal = |number: &Value| number.as_number()?.to_string().parse::<BigDecimal>().ok();
+    let zero = BigDecimal::default();
+    let step = decimal(step).filter(|step| *step > zero)?;
+    Some(decimal(value)? % step == zero)
 }

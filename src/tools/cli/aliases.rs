@@ -108,6 +108,8 @@ fn tip(error: &clap::Error, has: impl Fn(&str) -> bool) -> Option<&'static str> 
         Some("-o is the format of the output; '--from' says where to start")
     } else if has("key-separator") && option == "-c" {
         Some("each line of stdin or of '--file' is a record; 'head -n N' limits their number")
+    } else if has("key-separator") && option == "-1" {
+        Some("without '--partition', the partition is chosen for each record")
     } else {
         None
     }

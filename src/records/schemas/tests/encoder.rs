@@ -131,6 +131,27 @@ async fn json_is_checked_with_its_schema() {
 }
 
 #[tokio::test]
+async fn each_keyword_of_json_schema_refuses_only_what_breaks_it() {
+    for (schema, right, wrong) in [
+        (r#"{"multipleOf": 0.01}"#, "0.07", "0.075"),
+        (r#"{"uniqueItems": true}"#, "[1, 2]", "[1, 1]"),
+        (r#"{"contains": {"const": 2}}"#, "[1, 2]", "[1]"),
+        (r#"{"items": [{}], "additionalItems": false}"#, "[1]", "[1, 2]"),
+        (r#"{"minProperties": 1}"#, r#"{"a": 1}"#, "{}"),
+        (r#"{"propertyNames": {"maxLength": 1}}"#, r#"{"a": 1}"#, r#"{"ab": 1}"#),
+        (r#"{"patternProperties": {"^a": {}}, "additionalProperties": false}"#, r#"{"a": 1}"#, r#"{"b": 1}"#),
+        (r#"{"dependencies": {"a": ["b"]}}"#, r#"{"b": 1}"#, r#"{"a": 1}"#),
+        (r#"{"not": {"const": 1}}"#, "2", "1"),
+        (r#"{"if": {"minimum": 5}, "then": {"const": 7}}"#, "2", "6"),
+        (r#"{"oneOf": [{"minimum": 1}, {"maximum": 2}]}"#, "3", "2"),
+        (r#"{"type": "string", "not": {"format": "date"}}"#, r#""a""#, "1"),
+    ] {
+        assert_eq!(encoded("JSON", schema, right).await.err(), None, "{schema}");
+        assert!(encoded("JSON", schema, wrong).await.is_err(), "{schema}");
+    }
+}
+
+#[tokio::test]
 async fn endless_schemas_and_deep_input_are_refused() {
     let deep = r#"{"m":"#.repeat(2000) + "{}" + &"}".repeat(2000);
     for (format, schema, json) in [

@@ -4,7 +4,7 @@ use std::io::{IsTerminal as _, Read};
 use std::path::Path;
 
 use super::consume::decoding::RegistryArgs;
-use super::consume::format::RecordFormat;
+use super::consume::format::{Pattern, RecordFormat};
 use super::meter::Meter;
 use crate::admin::client::records::Acks;
 use crate::cli::prelude::*;
@@ -41,8 +41,11 @@ pub struct ProduceArgs {
     #[arg(long, requires = "input", conflicts_with = "partition")]
     keep_partitions: bool,
     /// Split each line at the first SEP into key and value
-    #[arg(short = 'k', short_alias = 'K', long, value_name = "SEP", conflicts_with = "key", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    #[arg(short = 'k', long, value_name = "SEP", conflicts_with = "key", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     key_separator: Option<String>,
+    /// The same with escapes such as \t, as in kcat
+    #[arg(short = 'K', value_name = "SEP", conflicts_with_all = ["key_separator", "key", "input"], value_parser = unescaped)]
+    escaped_separator: Option<Box<[u8]>>,
     /// Key of all records
     #[arg(long, value_name = "KEY")]
     key: Option<String>,
@@ -73,6 +76,11 @@ pub struct ProduceArgs {
     common: CommonArgs,
 }
 
+/// Reads the escapes of `--format`.
+fn unescaped(text: &str) -> Result<Box<[u8]>, String> {
+    Ok(Pattern::parse(&text.replace('%', "%%"))?.constant().ok_or("it is empty")?.into())
+}
+
 #[derive(Debug, clap::Args)]
 struct EncodeArgs {
     /// Encode JSON with the latest schemas of the subjects TOPIC-value and, if it exists, TOPIC-key
@@ -97,6 +105,10 @@ struct EncodeArgs {
 impl EncodeArgs {
     /// `None` without `--encode`.
     async fn encoding(&self, topic: &str) -> Outcome<Option<Encoding>> {
+        if !self.encode && self.registry.is_named_by_option() {
+            return Err(Error::invalid("--schema-registry needs --encode")
+                .help("without both, lines are written as they are"));
+        }
         if !self.encode {
             return Ok(None);
         }
@@ -187,7 +199,11 @@ impl ProduceArgs {
     fn line_format(&self) -> LineFormat {
         LineFormat {
             is_json: self.input == Some(RecordFormat::Json),
-            separator: self.key_separator.clone().map(String::into_bytes),
+            separator: self
+                .escaped_separator
+                .clone()
+                .map(Vec::from)
+                .or(self.key_separator.clone().map(Vec::from)),
             key: self.key.clone().map(String::into_bytes),
             null: self.null,
         }

@@ -76,28 +76,28 @@ export function produceAction(topic, done) {
     field(`Subject of the ${role}`, h("input", { name: `${role}_subject`, placeholder: `${topic}-${role}` })),
     field(`Protobuf message of the ${role}`, h("input", { name: `${role}_message`, placeholder: "the one that fits" })),
   ]);
-  const keyForm = select("key_as", FORMS);
-  let isKeyFormChosen = false;
-  keyForm.addEventListener("change", () => (isKeyFormChosen = true));
+  const writeAs = { key: select("key_as", FORMS), value: select("value_as", FORMS) };
+  const chosenByUser = new Set();
+  for (const role of ROLES) writeAs[role].addEventListener("change", () => chosenByUser.add(role));
 
   const produce = action(
     "Produce a record",
     submit,
     field("Key", h("input", { name: "key", placeholder: "null" })),
-    field("Write key as", keyForm),
+    field("Write key as", writeAs.key),
     field("To partition", h("input", { type: "number", name: "partition", min: 0, placeholder: "by key" })),
     field("Value", h("textarea", { name: "value", rows: 3 })),
     field("Headers", h("textarea", { name: "headers", rows: 2, placeholder: "NAME=VALUE on each line" })),
-    field("Write value as", select("value_as", FORMS)),
+    field("Write value as", writeAs.value),
     h("label", {}, h("input", { type: "checkbox", name: "null" }), "Null (a tombstone)"),
     h("button", {}, "Produce"),
     h("details", {}, h("summary", {}, "Other schemas"), schemaFields),
   );
   return {
     ...produce,
-    /** A key that is shown as a number must not be written back as text. @param {string} shownAs */
-    suggestKeyForm(shownAs) {
-      if (!isKeyFormChosen) keyForm.value = shownAs in FORMS ? shownAs : "automatic";
+    /** What is shown as a number must not be written back as text. @param {"key" | "value"} role @param {string} shownAs */
+    suggestForm(role, shownAs) {
+      if (!chosenByUser.has(role)) writeAs[role].value = shownAs in FORMS ? shownAs : "automatic";
     },
   };
 }

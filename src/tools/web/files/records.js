@@ -125,6 +125,7 @@ export function records(topic, reload) {
   let search = new Search(topic);
   /** Once a key or a value of the topic was no text, all are shown as integers or in hex, also on other pages. */
   const automatic = { key: "text", value: "text" };
+  const withSchema = new Set();
   const [choices, list] = [choicesForm(), h("div")];
   const restart = () => {
     search = new Search(topic);
@@ -155,8 +156,9 @@ export function records(topic, reload) {
       for (const role of ROLES) {
         const undecoded = search.records.filter((it) => !it[`${role}_decoded`]).map((it) => it[role]);
         automatic[role] = automaticForm(automatic[role], undecoded);
+        if (undecoded.length < search.records.length) withSchema.add(role);
+        produce.suggestForm(role, withSchema.has(role) ? "automatic" : automatic[role]);
       }
-      produce.suggestKeyForm(automatic.key);
       show(list, loginHint("records") || results(search, automatic));
     },
   };

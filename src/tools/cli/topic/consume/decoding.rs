@@ -6,6 +6,8 @@ use crate::cli::prelude::*;
 use crate::records::printer::Decoding;
 use crate::schemas::{Decoder, RegistrySettings};
 
+const URL_VARIABLE: &str = "KETCD_SCHEMA_REGISTRY_URL";
+
 #[derive(Debug, clap::Args)]
 pub struct DecodeArgs {
     /// Print Avro, Protobuf and JSON Schema records as JSON, with the schemas of a registry
@@ -18,7 +20,7 @@ pub struct DecodeArgs {
 #[derive(Debug, clap::Args)]
 pub struct RegistryArgs {
     /// URL of the registry; its USER:PASSWORD is in KETCD_SCHEMA_REGISTRY_BASIC_AUTH_USER_INFO
-    #[arg(long, value_name = "URL", env = "KETCD_SCHEMA_REGISTRY_URL", hide_env_values = true)]
+    #[arg(long, value_name = "URL", env = URL_VARIABLE, hide_env_values = true)]
     schema_registry: Option<String>,
     /// PEM file with the CA certificates of the registry
     #[arg(long, value_name = "FILE", env = "KETCD_SCHEMA_REGISTRY_SSL_TRUSTSTORE_LOCATION")]
@@ -36,6 +38,11 @@ impl DecodeArgs {
 }
 
 impl RegistryArgs {
+    /// The variable may be set for other commands, so it shows no intent.
+    pub fn is_named_by_option(&self) -> bool {
+        self.schema_registry.is_some() && self.schema_registry != std::env::var(URL_VARIABLE).ok()
+    }
+
     pub fn decoder(&self) -> Outcome<Decoder> {
         let url = self.schema_registry.clone().unwrap_or_default();
         let login =

@@ -88,6 +88,9 @@ impl ConsumeArgs {
                 "warning: --format has no field such as %s, so each record is printed as {text:?}; -o json prints JSON"
             );
         }
+        if self.count == Some(0) {
+            message!("warning: a count of 0 reads no record; without --count there is no limit");
+        }
         if self.exit_at_end && self.from == Start::End && !self.from_beginning && self.group.is_none() {
             message!("{NOTHING_BEFORE_END}");
         }
