@@ -6,15 +6,16 @@ use prost_reflect::prost_types::FileDescriptorProto;
 use prost_reflect::{DynamicMessage, ReflectMessage as _};
 use regex::{Captures, Regex};
 
+use super::names::KEPT;
+
 /// The field `edition` of `FileDescriptorProto`, which the crate's struct lacks.
 const EDITION_FIELD: u32 = 14;
 /// The values of features that change which bytes a reader accepts.
 const UNSUPPORTED_FEATURES: [&str; 2] = ["DELIMITED", "LEGACY_REQUIRED"];
 
-/// Comments and strings are matched so that nothing in them is changed.
-const DIFFERENCES: &str = r#"(?sx)
-      (?<kept> //[^\n]* | /\*.*?\*/ | "(?:[^"\\]|\\.)*" | '(?:[^'\\]|\\.)*' )
-    | \b edition \s* = \s* ["'] (?<edition> [[:word:]]{1,20} ) ["']
+/// What an edition has and proto3 has not.
+const DIFFERENCES: &str = r#"
+      \b edition \s* = \s* ["'] (?<edition> [[:word:]]{1,20} ) ["']
     | (?<before_default> [\[,] ) \s* default \s* =
     | \b (?:export|local) \s+ (?<declaration> (?:message|enum) \s+ [[:word:]] )
     | \b (?: reserved \s [[:word:]\s,]+ | extensions \s+ [0-9] [^;]* | import \s+ option \s [^;]* ) ;
@@ -29,7 +30,7 @@ pub struct Rewritten {
 /// `None` if the file has no edition.
 pub fn rewrite(text: &str) -> Result<Option<Rewritten>> {
     let mut edition = None;
-    let text = Regex::new(DIFFERENCES)?.replace_all(text, |found: &Captures<'_>| {
+    let text = Regex::new(&format!("{KEPT} | {DIFFERENCES}"))?.replace_all(text, |found: &Captures<'_>| {
         let part = |name| found.name(name).map(|part| part.as_str().to_owned());
         if let Some(name) = part("edition") {
             edition = Some(name);

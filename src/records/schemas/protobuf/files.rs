@@ -15,7 +15,7 @@ use protox::Compiler;
 use protox::file::{ChainFileResolver, File, FileResolver, GoogleFileResolver};
 
 use super::indexes::MapEntries;
-use super::{ProtobufSchema, built_in, editions};
+use super::{ProtobufSchema, built_in, editions, names};
 use crate::schemas::NAME_BYTES_MAX;
 use crate::schemas::registry::{Purpose, Sources};
 
@@ -90,7 +90,7 @@ fn parse_text(name: &str, text: &str, purpose: Purpose) -> Result<Parsed> {
     // The text that a registry makes of a compiled file declares the entries of maps as messages.
     let map_entries =
         if text.contains("option map_entry") { MapEntries::Counted } else { MapEntries::Skipped };
-    let error = match File::from_source(name, text) {
+    let error = match with_any_names(name, text) {
         Ok(file) => return Ok(Parsed { file: file.into(), map_entries, edition: None }),
         Err(error) => error,
     };
@@ -101,12 +101,16 @@ fn parse_text(name: &str, text: &str, purpose: Purpose) -> Result<Parsed> {
         editions::check_encodable(&edition, text)?;
     }
     let file =
-        File::from_source(name, &rewritten.text).with_context(|| format!("Protobuf edition {edition}"))?;
+        with_any_names(name, &rewritten.text).with_context(|| format!("Protobuf edition {edition}"))?;
     Ok(Parsed {
         file: FileDescriptorProto { syntax: None, ..file.into() },
         map_entries,
         edition: Some(edition),
     })
+}
+
+fn with_any_names(name: &str, text: &str) -> Result<File> {
+    File::from_source(name, text).or_else(|_| Ok(File::from_source(name, &names::made_valid(text)?)?))
 }
 
 fn reduce_file(name: &str, mut file: FileDescriptorProto) -> Result<FileDescriptorProto> {

@@ -5,6 +5,7 @@ mod editions;
 mod files;
 mod from_json;
 mod indexes;
+mod names;
 
 use std::collections::{BTreeMap, BTreeSet};
 

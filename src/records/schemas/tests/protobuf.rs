@@ -140,6 +140,12 @@ async fn nested_message_after_a_map_is_found_as_java_and_as_python_count() {
 }
 
 #[tokio::test]
+async fn package_may_have_the_names_of_hosts_and_tables() {
+    let text = "package shop-db.2024_orders; message M { optional shop-db.2024_orders.M m = 1; }";
+    assert_eq!(first_message(text, &[10, 0]).await.unwrap(), r#"{"m":{}}"#);
+}
+
+#[tokio::test]
 async fn header_has_the_guid_and_the_indexes() {
     let registry = MockRegistry::start().await;
     let text = "message A {} message B { repeated int32 b = 1; }";
