@@ -1,7 +1,7 @@
 # docker build -f deploy/Dockerfile -t ketcd .
 #   The broker alone: no shell, uid 65532, works with a read-only root. Data is in /data.
 # docker build -f deploy/Dockerfile -t ketcd:kafka --target kafka .
-#   In the place of apache/kafka and Confluent's images, for Compose files and Testcontainers: their variables and start scripts, a shell.
+#   In the place of apache/kafka and Confluent's images, for Compose files and Testcontainers: their variables, scripts and tools.
 # Where no registry is reached, RUST and DEBIAN name images of yours; with --build-context program=FOLDER nothing is compiled:
 # FOLDER has ketcd.
 ARG RUST=docker.io/library/rust:1.95-bookworm
@@ -30,6 +30,11 @@ RUN test -s /etc/ssl/certs/ca-certificates.crt \
  || { apt-get update && apt-get install -y --no-install-recommends ca-certificates; }
 
 FROM ${DEBIAN} AS kafka
+# etcd runs in the place of KRaft controllers. Health checks call nc.
+# hadolint ignore=DL3008
+RUN apt-get update \
+ && apt-get install -y --no-install-recommends etcd-server netcat-openbsd \
+ && rm -rf /var/lib/apt/lists/*
 COPY --from=authorities /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=program /ketcd /usr/bin/ketcd
 COPY deploy/kafka/run /etc/kafka/docker/run
@@ -37,7 +42,10 @@ COPY deploy/kafka/confluent /etc/confluent/docker
 COPY deploy/kafka/bin /usr/local/bin
 # The user of apache/kafka: volumes that it wrote stay readable. Testcontainers writes scripts as this user.
 RUN useradd --uid 1000 --home-dir /home/appuser --create-home appuser \
- && mkdir -p /var/lib/kafka/data /mnt/shared/config /opt/kafka \
+ && mkdir -p /var/lib/kafka/data /mnt/shared/config /opt/kafka /opt/bitnami/kafka \
+ && ln -s /usr/local/bin /opt/kafka/bin \
+ && ln -s /usr/local/bin /opt/bitnami/kafka/bin \
+ && find /usr/local/bin -mindepth 1 ! -name '*.sh' -exec ln -s {} /usr/bin \; \
  && chown -R appuser /var/lib/kafka/data /opt/kafka /etc/confluent/docker
 USER appuser
 WORKDIR /home/appuser

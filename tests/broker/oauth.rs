@@ -17,13 +17,15 @@ use parking_lot::Mutex;
 use rustls::ServerConfig;
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader};
+use tokio::io::{
+    AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader,
+};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
 use crate::broker::fixture::{self, OwnBroker};
 
-/// Serves a key set at `/keys`. `/old/keys` redirects to it, `/loop` to itself.
+/// Serves a key set at `/keys`. `/old/keys` redirects to it, `/loop` to itself. `/token` is for the client `app` with the secret `one`.
 struct Provider {
     url: String,
     state: Arc<Mutex<State>>,
@@ -32,9 +34,10 @@ struct Provider {
 #[derive(Default)]
 struct State {
     keys: Vec<Value>,
+    token: String,
     /// Number of requests that still get the status 503.
     failures: usize,
-    /// The heads of all requests.
+    /// All requests.
     requests: Vec<String>,
 }
 
@@ -43,6 +46,10 @@ impl State {
         let (status, body) = match head.split(' ').nth(1).unwrap_or_default() {
             _ if self.failures > 0 => ("503 Service Unavailable", String::new()),
             "/keys" => ("200 OK", json!({"keys": self.keys}).to_string()),
+            "/token" if head.contains("Basic YXBwOm9uZQ==") => {
+                ("200 OK", json!({"access_token": self.token}).to_string())
+            }
+            "/token" => ("401 Unauthorized", String::new()),
             "/old/keys" => ("301 Moved Permanently\r\nLocation: ../keys", String::new()),
             "/loop" => ("307 Temporary Redirect\r\nLocation: /loop", String::new()),
             _ => ("404 Not Found", String::new()),
@@ -95,6 +102,9 @@ impl Provider {
 async fn serve(stream: impl AsyncRead + AsyncWrite + Unpin, state: &Mutex<State>) -> std::io::Result<()> {
     let (mut stream, mut head) = (BufReader::new(stream), String::new());
     while stream.read_line(&mut head).await? > "\r\n".len() {}
+    let body_bytes = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+    (&mut stream).take(body_bytes.unwrap_or(0)).read_to_string(&mut head).await?;
+
     let response = state.lock().respond(head);
     stream.write_all(response.as_bytes()).await?;
     stream.shutdown().await
@@ -221,4 +231,40 @@ async fn only_the_authority_among_the_options_of_the_login_module_is_trusted() {
     let (broker, _data) = start(&trusting("ca.pem")).await;
     log_in(&broker, &signer, "1").await.unwrap();
     broker.stop().await;
+}
+
+#[tokio::test]
+async fn command_gets_its_token_with_the_client_credentials_of_its_file() {
+    let signer = Signer::generate();
+    let provider = Provider::start(signer.key("k"), None).await;
+    let claims = json!({"sub": "app", "exp": now_ms() / 1000 + 3600});
+    provider.state.lock().token = signer.sign(&json!({"alg": "ES256", "kid": "k"}), &claims);
+    let (broker, _data) = start(&provider.settings("/keys")).await;
+
+    let common = format!(
+        "bootstrap.servers={}\nsecurity.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.token.endpoint.url={}/token\n",
+        broker.node().listeners()[1].address,
+        provider.url
+    );
+    let list_topics = async |login: &str| {
+        let file = common.clone() + login;
+        let run =
+            move || harness::program::run_with(&["topic", "list", "--command-config", "/dev/stdin"], &file);
+        tokio::task::spawn_blocking(run).await.unwrap()
+    };
+
+    for login in [
+        "sasl.oauthbearer.method=oidc\nsasl.oauthbearer.client.id=app\nsasl.oauthbearer.client.secret=one",
+        "sasl.oauthbearer.client.credentials.client.id=app\nsasl.oauthbearer.client.credentials.client.secret=one",
+        "sasl.jaas.config=OAuthBearerLoginModule required oauth.client.id=app oauth.client.secret=one;",
+        "sasl.jaas.config=OAuthBearerLoginModule required clientId=app clientSecret=one scope='a b' extension_pool=p;",
+    ] {
+        list_topics(login).await.ok();
+    }
+    assert!(
+        provider.state.lock().requests.last().unwrap().ends_with("grant_type=client_credentials&scope=a%20b")
+    );
+
+    let refused = list_topics("sasl.oauthbearer.client.id=app\nsasl.oauthbearer.client.secret=two").await;
+    assert!(refused.stderr.contains("/token: status 401"), "{refused:?}");
 }

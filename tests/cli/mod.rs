@@ -4,6 +4,7 @@
 
 mod aliases;
 mod apply;
+mod client_files;
 mod commands;
 mod concurrent_writes;
 mod configuration;

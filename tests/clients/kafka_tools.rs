@@ -52,10 +52,19 @@ impl Tools {
 
     /// Same as [`Tools::run`], with `input` on stdin. Returns the exit status too.
     pub fn try_run(&self, tool: &str, arguments: &[&str], input: &str) -> (i64, String) {
+        self.capture(tool, arguments, input, false)
+    }
+
+    /// Same as [`Tools::try_run`], without standard error.
+    pub fn stdout_of(&self, tool: &str, arguments: &[&str], input: &str) -> (i64, String) {
+        self.capture(tool, arguments, input, true)
+    }
+
+    fn capture(&self, tool: &str, arguments: &[&str], input: &str, only_stdout: bool) -> (i64, String) {
         let name = if tool.contains('.') { tool.to_owned() } else { format!("{TOOLS}{tool}") };
         let bootstrap = self.bootstrap.as_str();
         let arguments: Vec<&str> = arguments.iter().map(|a| if *a == "@" { bootstrap } else { a }).collect();
-        let command = json!({"do": "run", "tool": name, "arguments": arguments, "input": input});
+        let command = json!({"do": "run", "tool": name, "arguments": arguments, "input": input, "only_stdout": only_stdout});
         let response = ask(&command);
         (
             response["status"].as_i64().expect("a status"),

@@ -3,6 +3,8 @@
 
 mod brokers;
 mod chart;
+mod compose;
+mod container;
 mod custom_overlay;
 mod kafka;
 mod monitoring;

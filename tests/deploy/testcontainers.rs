@@ -1,28 +1,8 @@
-//! What the modules of Testcontainers do with an image, in a root folder with the files of the image `kafka`: they set variables, write a
-//! start script, and wait for a line. No container engine is needed; the programs in `/usr` are those of this machine.
+//! What the modules of Testcontainers do with the image `kafka`: they set variables, write a start script, and wait for a line.
 
-use std::io::{BufRead as _, BufReader, Write as _};
-use std::path::Path;
-use std::process::Stdio;
+use harness::TIMEOUT;
 
-use harness::{TIMEOUT, namespaces, process, program, skip};
-
-/// Enters the root folder `$1`, with the program `$2`. The shell is process 1, runs the start script, and takes commands like `docker exec`.
-const ENTER: &str = r#"
-set -e
-cd "$1"
-ip link set lo up
-hostname container
-mkdir -p dev proc tmp home/appuser var/lib/kafka/data
-echo "127.0.0.1 localhost container" >etc/hosts
-mv usr/local/bin .bin
-touch .bin/ketcd
-for folder in usr dev proc; do mount --rbind "/$folder" "$folder"; done
-mount --bind .bin usr/local/bin
-mount --bind "$2" usr/local/bin/ketcd
-ln -s usr/bin usr/lib usr/lib64 .
-exec chroot . sh -c 'cd /home/appuser; "$SHELL" /start </dev/null & exec sh' 2>&1
-"#;
+use super::container::Container;
 
 const COMMON: &str = "KAFKA_INTER_BROKER_LISTENER_NAME=BROKER KAFKA_BROKER_ID=1 KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR=1 \
     KAFKA_LOG_FLUSH_INTERVAL_MESSAGES=9223372036854775807 KAFKA_GROUP_INITIAL_REBALANCE_DELAY_MS=0";
@@ -49,67 +29,18 @@ const RUNNING: &str = "Transitioning from RECOVERY to RUNNING";
 const SERVER_STARTED: &str = "Kafka Server started";
 const ID_STARTED: &str = "[KafkaServer id=1] started";
 
-/// Copies what the stage `kafka` of the Dockerfile copies from the repository.
-fn copy_files_of_image(root: &Path) {
-    let dockerfile = std::fs::read_to_string("deploy/Dockerfile").unwrap();
-    let stage = dockerfile.split("\nFROM ").find(|stage| stage.contains(" AS kafka\n")).unwrap();
-    for (from, to) in stage.lines().filter_map(|line| line.strip_prefix("COPY deploy/")?.split_once(" /")) {
-        std::fs::create_dir_all(root.join(to).parent().unwrap()).unwrap();
-        let copied =
-            process::command("cp").arg("-r").arg(format!("deploy/{from}")).arg(root.join(to)).status();
-        assert!(copied.unwrap().success());
-    }
-}
-
-/// Copies key stores, and files with their passwords, to where Testcontainers and Compose files put them.
-fn copy_secrets(root: &Path) {
-    let secrets = root.join("etc/kafka/secrets");
-    std::fs::create_dir_all(&secrets).unwrap();
-    for name in ["keytool.p12", "trust.p12", "keytool-key-password.jks", "trust.jks"] {
-        std::fs::copy(Path::new("tests/fixtures/certificates/stores").join(name), secrets.join(name))
-            .unwrap();
-    }
-    std::fs::write(secrets.join("store-password"), "store-secret\n").unwrap();
-    std::fs::write(secrets.join("key-password"), "key-secret\n").unwrap();
-}
-
 /// Runs a start script. Each step is a command and the line to wait for after it. In the end, a group must get a record.
 fn assert_serves(shell: &str, variables: &[&str], script: &[&str], steps: &[(&str, &str)]) {
-    let mut namespaces = match namespaces::command() {
-        Ok(command) => command,
-        Err(why) => return skip(&why),
-    };
-    let root = harness::directory();
-    copy_files_of_image(root.path());
-    copy_secrets(root.path());
-    std::fs::write(root.path().join("start"), script.join("\n")).unwrap();
-    let variables =
-        [COMMON].iter().chain(variables).flat_map(|all| all.split(' ')).filter_map(|one| one.split_once('='));
-    let mut container = namespaces
-        .args(["sh", "-c", ENTER, "enter"])
-        .args([root.path(), &program::path()])
-        .env_clear()
-        .envs([("PATH", "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"), ("SHELL", shell)])
-        .envs(variables)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let (mut exec, mut log) = (container.stdin.take().unwrap(), String::new());
-    let mut lines = BufReader::new(container.stdout.take().unwrap()).lines().map_while(Result::ok);
+    let variables = format!("SHELL={shell} {COMMON} {}", variables.join(" "));
+    let Some(mut container) = Container::start(&variables, &script.join("\n")) else { return };
+
     let options = format!("-b localhost:9093 --timeout {}s", TIMEOUT.as_secs());
     let client = format!(
         "echo works | ketcd topic produce t {options} && ketcd topic consume t -g g --from start -e -f 'it %s\\n' {options} || exit"
     );
     for (command, awaited) in steps.iter().chain([&(&*client, "it works")]) {
-        writeln!(exec, "{command}").unwrap();
-        while !log.contains(awaited) {
-            log += &(lines.next().unwrap_or_else(|| panic!("no {awaited:?} in:\n{log}")) + "\n");
-        }
+        container.exec(command, awaited);
     }
-    // Process 1 ends, and all others with it.
-    drop(exec);
-    container.wait().unwrap();
 }
 
 #[test]

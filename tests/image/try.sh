@@ -62,3 +62,11 @@ first_commands=$(awk '/^```/ { if (inside && block ~ /ketcd topic/) { printf "%s
 timeout 120 bash -eo pipefail -c "$first_commands" >printed || fail "the README's commands fail after: $(cat printed)"
 grep -qx hi printed || fail "the README's commands print: $(cat printed)"
 echo "ok: $image runs the README's first commands"
+
+# The image in the place of Kafka's also has what Compose files call.
+[[ $image = *kafka* ]] || exit 0
+for check in {/opt/kafka/bin/kafka-topics.sh,/opt/bitnami/kafka/bin/kafka-topics.sh,/usr/bin/kafka-topics}" --list --bootstrap-server localhost:9092" \
+    "cub kafka-ready -b localhost:9092 1 30" "nc -z localhost 9092" "etcd --help"; do
+    $client sh -c "ETCD_UNSUPPORTED_ARCH=arm64 $check" >printed 2>&1 || fail "$check: $(cat printed)"
+done
+echo "ok: $image runs the health checks of Compose files"

@@ -100,6 +100,8 @@ enum Piece {
     Text(Vec<u8>),
     /// One of [`FIELDS`].
     Field(char),
+    /// The key or the value, or else the word `null`.
+    PartOrNull(Role),
 }
 
 impl Pattern {
@@ -135,6 +137,14 @@ impl Pattern {
         Ok(Self(pieces))
     }
 
+    /// The lines of Kafka's console consumer. With a separator, they begin with the key.
+    pub fn of_console_consumer(key_separator: Option<&str>) -> Self {
+        let key =
+            key_separator.map(|separator| [Piece::PartOrNull(Role::Key), Piece::Text(separator.into())]);
+        let value = [Piece::PartOrNull(Role::Value), Piece::Text("\n".into())];
+        Self(key.into_iter().flatten().chain(value).collect())
+    }
+
     /// The text of a format that has no field, and so is the same for every record.
     pub fn constant(&self) -> Option<&[u8]> {
         match self.0.as_slice() {
@@ -149,6 +159,11 @@ impl Pattern {
             let letter = match piece {
                 Piece::Text(text) => {
                     out.write_all(text)?;
+                    continue;
+                }
+                Piece::PartOrNull(role) => {
+                    let part = if *role == Role::Key { record.key } else { record.value };
+                    write_bytes(part.map_or(b"null", |part| part.0), is_terminal, out)?;
                     continue;
                 }
                 Piece::Field(letter) => letter,

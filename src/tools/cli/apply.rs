@@ -66,6 +66,10 @@ pub async fn apply(args: ApplyArgs) -> Outcome {
     let files = read(&args.paths)?;
     let wanted = &files.wanted;
     let mut cluster = connect(&args.common.connect).await?;
+    // Also without --prune, the files may remove settings and ACLs.
+    if !args.dry_run {
+        check_before_deleting(&args.common.connect, &mut cluster).await?;
+    }
     let mut notes: Vec<String> = files.notes().collect();
     let present = read_cluster(&mut cluster, wanted, &args).await?;
     let mut owners = match stored::read(&mut cluster.first, &args.owner, wanted, &present).await {

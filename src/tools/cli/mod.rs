@@ -22,6 +22,7 @@ pub mod config;
 pub mod doctor;
 pub mod exit;
 pub mod group;
+mod kafka_tools;
 pub mod log;
 pub mod meta;
 pub mod perf;
@@ -54,6 +55,12 @@ pub use exit::{CliError, Exit, Outcome};
 /// Entry point: parses the arguments of the process, runs the command, prints errors, returns the exit code.
 pub fn main(web_ui: run::WebUi) -> ExitCode {
     let arguments = help_as_option(std::env::args_os().collect());
+    if let [_, command, of_tool @ ..] = &*arguments
+        && command == "kafka-tool"
+    {
+        return kafka_tools::main(of_tool).into();
+    }
+
     let cli = match parse(arguments.clone()) {
         Ok(cli) => cli,
         Err(error) => {

@@ -2,7 +2,9 @@
 
 pub use serde_json::json;
 
-pub use super::client::{ConnectArgs, connect};
+pub use super::client::{
+    ConnectArgs, check_before_deleting, connect, connect_and_confirm, connect_to_delete,
+};
 pub use super::exit::{first_error, print_error, successes};
 pub use super::terminal::input::{confirm, key_value};
 pub(crate) use super::terminal::output::message;

@@ -1,5 +1,6 @@
 //! `ketcd why`: the state of a partition and why it changed last, from etcd or from a broker.
 
+use super::client::bootstrap::{Bootstrap, Source, VARIABLE};
 use super::client::security::ClientSecurityArgs;
 use super::meta::etcd::EtcdArgs;
 use super::prelude::*;
@@ -38,14 +39,29 @@ pub struct WhyArgs {
     output: OutputArgs,
 }
 
+impl WhyArgs {
+    /// `None` if etcd is to be asked.
+    fn brokers(&self) -> Outcome<Option<Bootstrap>> {
+        if let Some(list) = self.bootstrap.clone() {
+            return Ok(Some(Bootstrap { list, source: Source::CommandLine }));
+        }
+        if self.etcd.is_named() {
+            return Ok(None);
+        }
+
+        match std::env::var(VARIABLE) {
+            Ok(list) if !list.is_empty() => Ok(Some(Bootstrap { list, source: Source::Variable })),
+            _ => self.security.bootstrap(),
+        }
+    }
+}
+
 /// Runs the command.
 pub async fn run(args: WhyArgs) -> Outcome {
     let (name, index) = split(&args.partition).ok_or_else(|| {
         Error::invalid(format!("{:?} is not a partition: name it as TOPIC-NUMBER", args.partition))
     })?;
-    let from_variable =
-        || std::env::var("KETCD_BROKERS").ok().filter(|it| !it.is_empty() && !args.etcd.is_named());
-    let report = match args.bootstrap.clone().or_else(from_variable) {
+    let report = match args.brokers()? {
         Some(bootstrap) => {
             let security = args.security.clone();
             let options = ConnectArgs { bootstrap, timeout: args.etcd.timeout, security };

@@ -17,6 +17,7 @@ import org.apache.kafka.common.utils.Exit;
 /**
  * Runs Apache Kafka's command line tools one after another in one process: a JVM start costs a second each.
  * A command is {"do": "run", "tool": CLASS, "arguments": [...], "input": STDIN}, its answer has the exit code and what was printed.
+ * With "only_stdout": true, that lacks standard error.
  * {"do": "list"} is answered with the names of all classes that are tools.
  */
 public class Tools {
@@ -93,7 +94,9 @@ public class Tools {
         exited = null;
         try {
             System.setOut(print);
-            System.setErr(print);
+            if (!command.path("only_stdout").asBoolean()) {
+                System.setErr(print);
+            }
             System.setIn(new ByteArrayInputStream(command.path("input").asText().getBytes(StandardCharsets.UTF_8)));
             // Scala's println remembers the stream it first saw.
             scala.Console.withOut(print, () -> invoke(command.get("tool").asText(), arguments));

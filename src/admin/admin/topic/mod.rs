@@ -3,6 +3,7 @@
 pub mod create;
 pub mod deleted;
 pub mod describe;
+pub mod eligible;
 pub mod in_sync;
 pub mod list;
 pub mod reassignments;

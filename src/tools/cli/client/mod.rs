@@ -1,12 +1,18 @@
 //! The options with which a command reaches its cluster.
 
+pub mod bootstrap;
+mod login;
 pub mod security;
+mod settings;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use self::bootstrap::{Bootstrap, BootstrapParser, Source, VARIABLE};
 use self::security::ClientSecurityArgs;
-use crate::admin::{Error, Outcome};
-use crate::client::with_port;
+use super::terminal::input::{can_confirm, confirm};
+use super::terminal::output::message;
+use crate::admin::{Error, ErrorKind, Outcome};
 
 pub use crate::admin::client::*;
 pub use crate::perf::reader;
@@ -15,8 +21,8 @@ pub use crate::perf::reader;
 #[derive(Debug, Clone, clap::Args)]
 pub struct ConnectArgs {
     /// Brokers for the first connection: HOST[:PORT], separated by commas
-    #[arg(short, long, value_name = "HOST:PORT", env = "KETCD_BROKERS", default_value = "localhost:9092")]
-    pub bootstrap: String,
+    #[arg(short, long, value_name = "HOST:PORT", env = VARIABLE, default_value = "localhost:9092", value_parser = BootstrapParser)]
+    pub bootstrap: Bootstrap,
     /// Timeout for connections and responses
     #[arg(long, value_name = "TIME", env = "KETCD_TIMEOUT", default_value = "10s", value_parser = humantime::parse_duration)]
     pub timeout: Duration,
@@ -25,55 +31,86 @@ pub struct ConnectArgs {
     pub security: ClientSecurityArgs,
 }
 
+impl ConnectArgs {
+    fn chosen_bootstrap(&self) -> Outcome<Bootstrap> {
+        let of_settings = self.security.bootstrap()?.filter(|other| other.source > self.bootstrap.source);
+        Ok(of_settings.unwrap_or_else(|| self.bootstrap.clone()))
+    }
+}
+
+/// The brokers for the first connection.
+pub fn addresses(args: &ConnectArgs) -> Outcome<Vec<String>> {
+    args.chosen_bootstrap()?.addresses()
+}
+
 /// Connects to the cluster that the options name.
 pub async fn connect(args: &ConnectArgs) -> Outcome<Cluster> {
-    Cluster::connect(args.security.load()?, addresses(args)?, args.timeout).await
+    connect_to(args, addresses(args)?).await
 }
 
-/// Parses the bootstrap list.
-pub fn addresses(args: &ConnectArgs) -> Outcome<Vec<String>> {
-    let all = args.bootstrap.split(',').map(str::trim).filter(|one| !one.is_empty());
-    all.map(|address| check_address(address).map(|()| address.to_owned())).collect()
-}
+async fn connect_to(args: &ConnectArgs, addresses: Vec<String>) -> Outcome<Cluster> {
+    let security = args.security.load()?;
+    let has_backslash = security.credentials().is_some_and(|login| login.password.reveal().contains('\\'));
 
-/// Refuses everything but HOST and HOST:PORT: URLs, listener names, paths, invalid ports.
-fn check_address(address: &str) -> Outcome {
-    let after_scheme = address.split_once("://").map_or(address, |(_, rest)| rest);
-    let plain = after_scheme.split('/').next().unwrap_or_default();
-    let full = with_port(plain);
-    let port = full.rsplit_once(':').map_or("", |(_, port)| port);
-    let is_port = port.parse::<u16>().is_ok();
-    let why = if !is_port {
-        format!("{port:?} is not a port from 0 to 65535")
-    } else if plain != address {
-        "a broker is a host and a port, not a URL or a path".to_owned()
-    } else {
-        return Ok(());
-    };
-    let example = if is_port { plain } else { "localhost:9092" };
-    Err(Error::invalid(format!("{address:?} is not the address of a broker: {why}"))
-        .help(format!("write HOST:PORT: -b {example}")))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::admin::ErrorKind;
-
-    #[test]
-    fn address_with_scheme_path_or_bad_port_is_refused() {
-        for good in ["localhost", "localhost:9092", "::1", "[::1]:9092", "kafka-0.kafka"] {
-            assert_eq!(check_address(good), Ok(()), "{good}");
-        }
-        for bad in ["http://a:9092", "PLAINTEXT://a:9092", "a:9092/", "a:9092/topic"] {
-            let error = check_address(bad).unwrap_err();
-            assert_eq!(
-                (error.kind, error.remedies),
-                (ErrorKind::InvalidInput, vec!["write HOST:PORT: -b a:9092".to_owned()])
-            );
-        }
-        for bad in ["a:99999", "a:", "a:kafka"] {
-            assert!(check_address(bad).unwrap_err().cause.contains("is not a port"), "{bad}");
-        }
+    match Cluster::connect(security, addresses, args.timeout).await {
+        Err(error) if has_backslash && error.kind == ErrorKind::Failed => Err(error.help(
+            "the password has a backslash: in a file, two of them stand for one; -X sasl.password=... is taken as it is",
+        )),
+        connected => connected,
     }
+}
+
+/// Connects for a command that deletes: names the cluster, and fails if another one may be meant.
+pub async fn connect_to_delete(args: &ConnectArgs) -> Outcome<Cluster> {
+    let mut cluster = connect(args).await?;
+    check_before_deleting(args, &mut cluster).await?;
+    Ok(cluster)
+}
+
+/// As [`connect_to_delete`], and then asks whether to do `what`.
+pub async fn connect_and_confirm(args: &ConnectArgs, yes: bool, what: &str) -> Outcome<Cluster> {
+    // A usage error is reported before an unreachable broker.
+    can_confirm(yes, what)?;
+    let cluster = connect_to_delete(args).await?;
+    confirm(yes, what)?;
+    Ok(cluster)
+}
+
+/// What [`connect_to_delete`] adds to [`connect`].
+pub async fn check_before_deleting(args: &ConnectArgs, cluster: &mut Cluster) -> Outcome {
+    if args.chosen_bootstrap()?.source == Source::Variable
+        && let Some(of_file) = args.security.bootstrap()?
+    {
+        check_same_cluster(args, cluster, &of_file).await?;
+    }
+
+    let id = cluster.refresh(Some(&[]), false).await?.cluster_id.clone().unwrap_or_default();
+    message!("cluster {id} at {}", cluster.address());
+    Ok(())
+}
+
+async fn check_same_cluster(args: &ConnectArgs, cluster: &mut Cluster, of_file: &Bootstrap) -> Outcome {
+    let compared =
+        async { is_same_cluster(cluster, &mut connect_to(args, of_file.addresses()?).await?).await };
+    let doubt = match compared.await {
+        Ok(true) => return Ok(()),
+        Ok(false) => "are different clusters".to_owned(),
+        Err(error) => format!("may be different clusters ({})", error.cause),
+    };
+
+    let cause = format!(
+        "{VARIABLE}={} and the file's bootstrap.servers={} {doubt}",
+        args.bootstrap.list, of_file.list
+    );
+    Err(Error::invalid(cause).help("nothing was changed; choose one with -b HOST:PORT"))
+}
+
+/// Many clusters have the id of the same example, so the ids of their topics count too.
+async fn is_same_cluster(one: &mut Cluster, other: &mut Cluster) -> Outcome<bool> {
+    let one = one.all_topics().await?;
+    let other = other.all_topics().await?;
+
+    let [ids, other_ids] = [one, other]
+        .map(|metadata| metadata.topics.iter().map(|topic| topic.topic_id).collect::<BTreeSet<_>>());
+    Ok(one.cluster_id == other.cluster_id && (ids == other_ids || !ids.is_disjoint(&other_ids)))
 }

@@ -1,160 +1,115 @@
-//! TLS and authentication of the commands that connect to brokers: the client settings of Kafka's tools and of librdkafka.
+//! The options for client settings, and what those say about TLS.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
 
-use java_properties::PropertiesIter;
-
+use super::bootstrap::{Bootstrap, Source};
+use super::login::Login;
+use super::settings::Settings;
 use crate::cli::prelude::*;
-use crate::config::registry::misspelt;
-use crate::security::Secret;
-use crate::security::client::{ClientSecurity, ClientSettings};
-use crate::security::sasl::jaas::JaasConfig;
+use crate::security::client::{BearerSettings, ClientSecurity, ClientSettings};
 use crate::security::sasl::listener::SecurityProtocol;
-use crate::security::sasl::{Credentials, Mechanism};
 use crate::security::tls::{Pem, TlsSettings};
 use crate::sys;
-
-/// The settings that have an effect.
-const KNOWN: &[&str] = &[
-    "security.protocol",
-    "sasl.mechanism",
-    "sasl.mechanisms",
-    "sasl.jaas.config",
-    "sasl.username",
-    "sasl.password",
-    "ssl.truststore.location",
-    "ssl.truststore.certificates",
-    "ssl.ca.location",
-    "ssl.keystore.location",
-    "ssl.keystore.key",
-    "ssl.keystore.certificate.chain",
-    "ssl.certificate.location",
-    "ssl.key.location",
-    "ssl.endpoint.identification.algorithm",
-];
-
-/// Settings of stores. A name that is similar to one of them is no error, because a store that lacks its password says so.
-const STORE_KEYS: &[&str] = &[
-    "ssl.truststore.password",
-    "ssl.truststore.type",
-    "ssl.keystore.password",
-    "ssl.keystore.type",
-    "ssl.key.password",
-];
-
-/// A setting of librdkafka without an effect here: it is not `ssl.ca.location` with a typing error.
-const SIMILAR: &str = "ssl.crl.location";
 
 /// The options for TLS and SASL, which every network command has.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct ClientSecurityArgs {
-    /// File with client settings, as for Kafka's tools: security.protocol, sasl.*, ssl.*
+    /// File with client settings, as for Kafka's tools: bootstrap.servers, security.protocol, sasl.*, ssl.*
     #[arg(long, value_name = "FILE", env = "KETCD_COMMAND_CONFIG")]
     command_config: Option<PathBuf>,
     /// One client setting; overrides the file (repeatable)
     #[arg(short = 'X', value_name = "KEY=VALUE", value_parser = key_value)]
     settings: Vec<(String, String)>,
+    /// The file may be a pipe, which can be read only once.
+    #[arg(skip)]
+    of_file: Arc<OnceLock<Outcome<Settings>>>,
 }
 
 impl ClientSecurityArgs {
+    pub fn new(command_config: Option<PathBuf>) -> Self {
+        Self { command_config, ..Self::default() }
+    }
+
+    /// The brokers that the settings name.
+    pub fn bootstrap(&self) -> Outcome<Option<Bootstrap>> {
+        let of_options = Bootstrap::of_settings(&Settings::of_options(&self.settings)?, Source::CommandLine);
+        let of_file = Bootstrap::of_settings(&self.file()?, Source::File);
+        Ok(of_options.or(of_file))
+    }
+
     /// Reads the settings and the certificates.
     pub fn load(&self) -> Outcome<ClientSecurity> {
-        let mut settings = self.command_config.as_deref().map(read_file).transpose()?.unwrap_or_default();
-        for (key, value) in &self.settings {
-            let accepted = [KNOWN, STORE_KEYS].concat();
-            if !accepted.contains(&key.as_str()) {
-                return Err(Error::invalid(format!("-X {key}: this setting has no effect here"))
-                    .help(format!("settings are {}", accepted.join(", "))));
-            }
-            settings.insert(key.clone(), value.clone());
-        }
-        let keys = Settings(settings).keys()?;
-        ClientSecurity::load(keys).map_err(|error| Error::invalid(format!("ssl.*: {error}")))
+        let mut settings = self.file()?;
+        settings.values.extend(Settings::of_options(&self.settings)?.values);
+
+        let (keys, bearer) = interpret(&settings)?;
+        let mut security =
+            ClientSecurity::load(keys).map_err(|error| Error::invalid(format!("ssl.*: {error}")))?;
+        security.bearer = Arc::new(bearer);
+        Ok(security)
+    }
+
+    fn file(&self) -> Outcome<Settings> {
+        let Some(path) = &self.command_config else { return Ok(Settings::default()) };
+        self.of_file.get_or_init(|| Settings::of_file(path).inspect(warn_of_unchecked_certificates)).clone()
     }
 }
 
-fn read_file(path: &Path) -> Outcome<BTreeMap<String, String>> {
-    let unreadable = |reason: String| Error::invalid(format!("{}: {reason}", path.display()));
-    let text = sys::files::read::text(path).map_err(|error| unreadable(error.to_string()))?;
-    let mut settings = BTreeMap::new();
-    PropertiesIter::new_with_encoding(text.as_bytes(), encoding_rs::UTF_8)
-        .read_into(|key, value| {
-            // Java keeps white space at the end of a line; librdkafka's tools remove it.
-            settings.insert(key, value.trim_end().to_owned());
-        })
-        .map_err(|error| unreadable(error.to_string()))?;
-    // Clients have many other settings. But without `security.protocol`, a password would be sent in plain text.
-    for key in settings.keys() {
-        if let Some(meant) = misspelt(key, KNOWN.iter().copied().chain([SIMILAR])) {
-            return Err(Error::invalid(format!("{key} is not a client setting"))
-                .at(path.display())
-                .help(format!("did you mean {meant}?")));
-        }
+fn warn_of_unchecked_certificates(settings: &Settings) {
+    if settings.get(&["enable.ssl.certificate.verification"]) == Some("false") {
+        message!(
+            "warning: enable.ssl.certificate.verification=false has no effect: ssl.ca.location names a private CA"
+        );
     }
-    Ok(settings)
 }
 
-struct Settings(BTreeMap<String, String>);
+fn interpret(settings: &Settings) -> Outcome<(ClientSettings, BearerSettings)> {
+    let name = settings.get(&["security.protocol"]).unwrap_or("PLAINTEXT");
+    let protocol = SecurityProtocol::named(&name.to_ascii_uppercase()).ok_or_else(|| {
+        let names = SecurityProtocol::ALL.map(SecurityProtocol::name).join(", ");
+        Error::invalid(format!("security.protocol={name} is not one of {names}"))
+    })?;
 
-impl Settings {
-    /// The value of the first key that is set.
-    fn get(&self, keys: &[&str]) -> Option<&str> {
-        keys.iter().find_map(|key| self.0.get(*key)).map(String::as_str).filter(|value| !value.is_empty())
+    let tls = protocol.has_tls().then(|| tls(settings)).transpose()?;
+    if !protocol.has_sasl() {
+        return Ok((ClientSettings { tls, credentials: None }, BearerSettings::default()));
     }
 
-    fn keys(&self) -> Outcome<ClientSettings> {
-        let name = self.get(&["security.protocol"]).unwrap_or("PLAINTEXT");
-        let protocol = SecurityProtocol::named(&name.to_ascii_uppercase()).ok_or_else(|| {
-            let names = SecurityProtocol::ALL.map(SecurityProtocol::name).join(", ");
-            Error::invalid(format!("security.protocol={name} is not one of {names}"))
-        })?;
-        Ok(ClientSettings {
-            tls: protocol.has_tls().then(|| self.tls()).transpose()?,
-            credentials: protocol.has_sasl().then(|| self.credentials()).transpose()?,
-        })
-    }
+    let Login { credentials, bearer } = Login::of(settings)?;
+    Ok((ClientSettings { tls, credentials: Some(credentials) }, bearer))
+}
 
-    fn tls(&self) -> Outcome<TlsSettings> {
-        let identity = match (self.get(&["ssl.key.location"]), self.get(&["ssl.certificate.location"])) {
-            (Some(key), Some(chain)) => {
-                let read = |path: &str| {
-                    sys::files::read::text(Path::new(path))
-                        .map_err(|error| Error::invalid(format!("{path}: {error}")))
-                };
-                Some(Pem::Text(format!("{}\n{}", read(key)?, read(chain)?).into()))
-            }
+fn tls(settings: &Settings) -> Outcome<TlsSettings> {
+    let identity =
+        match (pem_of_librdkafka(settings, "ssl.key")?, pem_of_librdkafka(settings, "ssl.certificate")?) {
+            (Some(key), Some(chain)) => Some(Pem::Text(format!("{key}\n{chain}").into())),
             _ => None,
         };
-        let checks_name = self.0.get("ssl.endpoint.identification.algorithm").map(String::as_str);
-        let keys = TlsSettings::of_settings(|name| self.get(&[name]).map(str::to_owned));
-        Ok(TlsSettings {
-            identity: identity.or(keys.identity),
-            trust: keys.trust.or_else(|| self.get(&["ssl.ca.location"]).map(|path| Pem::File(path.into()))),
-            checks_name: !matches!(checks_name, Some("" | "none")),
-            ..keys
-        })
-    }
+    let trust = match settings.get(&["ssl.ca.location"]) {
+        // This word stands for the certificates of the system.
+        None | Some("probe") => settings.get(&["ssl.ca.pem"]).map(|text| Pem::Text(text.into())),
+        Some(path) => Some(Pem::File(path.into())),
+    };
 
-    fn credentials(&self) -> Outcome<Credentials> {
-        let name = self.get(&["sasl.mechanism", "sasl.mechanisms"]).unwrap_or_default();
-        let mechanism = Mechanism::named(name).ok_or_else(|| {
-            let names = Mechanism::ALL.map(Mechanism::name).join(", ");
-            Error::invalid(format!("sasl.mechanism={name} is not one of {names}"))
-        })?;
-        let jaas = self.get(&["sasl.jaas.config"]).map(JaasConfig::parse).transpose();
-        let jaas = jaas.map_err(|why| Error::invalid(format!("sasl.jaas.config {why}")))?;
-        let option = |key: &str, name: &str| {
-            self.get(&[key]).map(str::to_owned).or_else(|| Some(jaas.as_ref()?.get(name)?.to_owned()))
-        };
-        match (option("sasl.username", "username"), option("sasl.password", "password")) {
-            (Some(user), Some(password)) => {
-                Ok(Credentials { mechanism, user, password: Secret::from(password) })
-            }
-            _ => Err(Error::invalid("the user or the password is missing")
-                .help("set sasl.username and sasl.password, or sasl.jaas.config")),
-        }
-    }
+    let checks_name = settings.values.get("ssl.endpoint.identification.algorithm").map(String::as_str);
+    let of_java = TlsSettings::of_settings(|name| settings.get(&[name]).map(str::to_owned));
+    Ok(TlsSettings {
+        identity: identity.or(of_java.identity),
+        trust: of_java.trust.or(trust),
+        checks_name: !matches!(checks_name, Some("" | "none")),
+        ..of_java
+    })
+}
+
+/// The file of `NAME.location`, or the text of `NAME.pem`.
+fn pem_of_librdkafka(settings: &Settings, name: &str) -> Outcome<Option<String>> {
+    let Some(path) = settings.get(&[&format!("{name}.location")]) else {
+        return Ok(settings.get(&[&format!("{name}.pem")]).map(str::to_owned));
+    };
+    sys::files::read::text(Path::new(path))
+        .map(Some)
+        .map_err(|error| Error::invalid(format!("{path}: {error}")))
 }
 
 #[cfg(test)]
@@ -162,8 +117,8 @@ mod tests {
     use super::*;
 
     fn keys(settings: &[(&str, &str)]) -> Outcome<ClientSettings> {
-        Settings(settings.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect())
-            .keys()
+        let values = settings.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+        Ok(interpret(&Settings { values })?.0)
     }
 
     #[test]
@@ -190,24 +145,28 @@ mod tests {
     }
 
     #[test]
-    fn misspelt_setting_in_a_file_is_an_error_and_those_of_other_clients_are_accepted() {
-        let folder = support::directory();
-        let path = folder.path().join("client.properties");
-        for (name, meant) in [
-            ("security.protocl", Some("security.protocol")),
-            ("sasl.jaas.confg", Some("sasl.jaas.config")),
-            ("ssl.endpoint.identification", None),
-            ("ssl.truststore.type", None),
-            ("ssl.keystore.type", None),
-            ("ssl.key.password", None),
-            ("ssl.crl.location", None),
-            ("security.providers", None),
-            ("sasl.login.class", None),
-            ("acks", None),
+    fn login_that_is_not_supported_is_named() {
+        for (mechanism, key, value, named) in [
+            ("GSSAPI", "acks", "1", "GSSAPI"),
+            (
+                "SCRAM-SHA-256",
+                "sasl.jaas.config",
+                "M required username=a password=b tokenauth=true;",
+                "delegation",
+            ),
+            ("OAUTHBEARER", "sasl.login.callback.handler.class", "com.example.Tokens", "com.example.Tokens"),
+            ("PLAIN", "sasl.client.callback.handler.class", "com.example.Vault", "com.example.Vault"),
+            (
+                "OAUTHBEARER",
+                "sasl.oauthbearer.token.endpoint.url",
+                "https://provider.example",
+                "client credentials",
+            ),
         ] {
-            std::fs::write(&path, format!("sasl.mechanism=PLAIN\n{name}=SSL\n")).unwrap();
-            let help = read_file(&path).err().map(|error| error.remedies);
-            assert_eq!(help, meant.map(|meant| vec![format!("did you mean {meant}?")]), "{name}");
+            let error =
+                keys(&[("security.protocol", "SASL_PLAINTEXT"), ("sasl.mechanism", mechanism), (key, value)])
+                    .unwrap_err();
+            assert!(error.cause.contains(named), "{error}");
         }
     }
 

@@ -43,10 +43,11 @@ struct Election {
 
 /// Runs the command.
 pub async fn run(args: ElectArgs) -> Outcome {
-    if args.unclean {
-        confirm(args.yes, "elect leaders that may lack records")?;
-    }
-    let mut cluster = connect(&args.common.connect).await?;
+    let mut cluster = if args.unclean {
+        connect_and_confirm(&args.common.connect, args.yes, "elect leaders that may lack records").await?
+    } else {
+        connect(&args.common.connect).await?
+    };
     let mut partitions = Vec::new();
     for name in &args.topics {
         let topic = cluster.topic(name).await?;

@@ -26,7 +26,7 @@ pub struct UnregisterArgs {
 
 /// Runs the command.
 pub async fn run(args: UnregisterArgs) -> Outcome {
-    let mut cluster = connect(&args.connect).await?;
+    let mut cluster = connect_to_delete(&args.connect).await?;
     // Once it is unregistered, it is unknown and cannot be drained.
     let replicas = replicas_on(cluster.all_topics().await?, args.broker);
     if replicas > 0 {

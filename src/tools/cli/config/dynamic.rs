@@ -110,6 +110,6 @@ pub async fn set(args: SetArgs) -> Outcome {
 pub async fn unset(args: UnsetArgs) -> Outcome {
     let resource = args.resource.resource();
     let changes = args.keys.iter().map(|key| (key.as_str(), None));
-    connect(&args.connect).await?.alter_configs(&resource, changes).await?;
+    connect_to_delete(&args.connect).await?.alter_configs(&resource, changes).await?;
     output::line(format!("{resource}: unset {}", args.keys.join(", ")))
 }

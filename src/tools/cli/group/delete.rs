@@ -41,15 +41,16 @@ struct Deleted {
 
 /// Runs the command.
 pub async fn run(args: DeleteArgs) -> Outcome {
-    if !args.dry_run {
+    let mut cluster = if args.dry_run {
+        connect(&args.common.connect).await?
+    } else {
         let (groups, topics) = (args.groups.join(", "), args.topic.join(", "));
         let what = match topics.as_str() {
             "" => format!("delete {groups} and all committed offsets"),
             _ => format!("delete the offsets of {groups} in {topics}"),
         };
-        confirm(args.yes, &what)?;
-    }
-    let mut cluster = connect(&args.common.connect).await?;
+        connect_and_confirm(&args.common.connect, args.yes, &what).await?
+    };
     let mut results = Vec::new();
     for group in &args.groups {
         results.push(if args.topic.is_empty() {

@@ -44,10 +44,16 @@ pub struct SeekArgs {
 
 /// Runs the command.
 pub async fn run(args: SeekArgs) -> Outcome {
-    if !args.dry_run {
-        confirm(args.yes, &format!("move the committed offsets of group {}", args.group))?;
-    }
-    let mut cluster = connect(&args.common.connect).await?;
+    let mut cluster = if args.dry_run {
+        connect(&args.common.connect).await?
+    } else {
+        connect_and_confirm(
+            &args.common.connect,
+            args.yes,
+            &format!("move the committed offsets of group {}", args.group),
+        )
+        .await?
+    };
     let group = describe(&mut cluster, &args.group).await?;
     let mut before = Offsets::new();
     if let Some(group) = &group {

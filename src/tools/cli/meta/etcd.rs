@@ -9,7 +9,7 @@ use crate::metadata::keys::Keys;
 use crate::metadata::{ConnectionOptions, MetadataError, TlsOptions};
 
 /// How to reach the metadata of a cluster.
-#[derive(Debug, Clone, clap::Args)]
+#[derive(Debug, Clone, Default, clap::Args)]
 pub struct EtcdArgs {
     /// Addresses of the etcd servers, separated by commas; the default is the store of `ketcd dev` [default: http://127.0.0.1:9292]
     #[arg(long = "etcd", value_name = "ENDPOINTS", env = "KETCD_ETCD_ENDPOINTS")]
@@ -38,6 +38,11 @@ pub struct EtcdArgs {
 }
 
 impl EtcdArgs {
+    /// An etcd without TLS and login.
+    pub fn open(endpoints: String, timeout: Duration) -> Self {
+        Self { endpoints: Some(endpoints), timeout, ..Self::default() }
+    }
+
     pub fn endpoints(&self) -> &str {
         self.endpoints.as_deref().unwrap_or("http://127.0.0.1:9292")
     }

@@ -40,27 +40,53 @@ pub struct JoinArgs {
 
 /// Runs the command.
 pub async fn run(args: JoinArgs) -> Outcome {
-    let (data, peer_url) =
-        (setting(&args.settings, "data-dir")?, setting(&args.settings, "initial-advertise-peer-urls")?);
-    let state = match MemberData::of(Path::new(data)) {
-        MemberData::Used => InitialState::Existing,
-        found => join(&args, data, peer_url, found == MemberData::Unused).await?,
+    let member = Member {
+        data: Path::new(setting(&args.settings, "data-dir")?),
+        peer_url: setting(&args.settings, "initial-advertise-peer-urls")?,
+        initial_cluster: setting(&args.settings, "initial-cluster").unwrap_or_default(),
     };
-    let state = if state == InitialState::New { "new" } else { "existing" };
+    let state = initial_cluster_state(&member, &args.etcd, ADMITTED_WITHIN).await?;
+
     let file = format!("{}\ninitial-cluster-state: {state}\n", args.settings.trim_end());
     small_file::replace_unsynced(&args.to, file.as_bytes())
         .map_err(|error| Error::cannot_write(&args.to, &error))
 }
 
-/// Finds out whether the cluster exists, and prepares it and the directory `data` for this member.
-async fn join(args: &JoinArgs, data: &str, peer_url: &str, has_started: bool) -> Outcome<InitialState> {
-    let members = Members::new(&args.etcd.connection()).map_err(|error| args.etcd.error(&error))?;
-    let others = others(setting(&args.settings, "initial-cluster").unwrap_or_default(), peer_url);
+/// The settings of a member that is about to start.
+pub struct Member<'a> {
+    pub data: &'a Path,
+    pub peer_url: &'a str,
+    pub initial_cluster: &'a str,
+}
+
+/// The value for etcd's setting of this name. Waits at most `limit` for the other members.
+pub async fn initial_cluster_state(
+    member: &Member<'_>,
+    etcd: &EtcdArgs,
+    limit: Duration,
+) -> Outcome<&'static str> {
+    let state = match MemberData::of(member.data) {
+        MemberData::Used => InitialState::Existing,
+        found => join(member, etcd, found == MemberData::Unused, limit).await?,
+    };
+    Ok(if state == InitialState::New { "new" } else { "existing" })
+}
+
+/// Finds out whether the cluster exists, and prepares it and the data directory for this member.
+async fn join(
+    member: &Member<'_>,
+    etcd: &EtcdArgs,
+    has_started: bool,
+    limit: Duration,
+) -> Outcome<InitialState> {
+    let &Member { data, peer_url, initial_cluster } = member;
+    let members = Members::new(&etcd.connection()).map_err(|error| etcd.error(&error))?;
+    let others = others(initial_cluster, peer_url);
     let mut is_waiting = false;
     let admit = async || {
         // This comes first: the silence of the members says something only if the network has worked before they were asked.
-        let reached = reach_majority(&others, args.etcd.timeout).await;
-        let state = members.admit(peer_url, has_started).await.map_err(|error| args.etcd.error(&error))?;
+        let reached = reach_majority(&others, etcd.timeout).await;
+        let state = members.admit(peer_url, has_started).await.map_err(|error| etcd.error(&error))?;
         let (InitialState::New, Err(why)) = (state, reached) else { return Ok(state) };
         if !std::mem::replace(&mut is_waiting, true) {
             message!("waiting for the hosts of the other members: {why}");
@@ -69,10 +95,10 @@ async fn join(args: &JoinArgs, data: &str, peer_url: &str, has_started: bool) ->
             .help("check the names in initial-cluster and the network, then run the command again")
             .help("a new cluster needs the hosts of most members to be up; etcd need not run there"))
     };
-    let state = retry(Some(ADMITTED_WITHIN), admit).await?;
+    let state = retry(Some(limit), admit).await?;
     if has_started && state == InitialState::Existing {
-        let unused = member_data::set_aside(Path::new(data), Clock::system().now_ms())
-            .map_err(|error| Error::cannot_write(Path::new(data), &error))?;
+        let unused = member_data::set_aside(data, Clock::system().now_ms())
+            .map_err(|error| Error::cannot_write(data, &error))?;
         message!(
             "{peer_url} has started before without reaching the cluster: {} can be deleted",
             unused.display()

@@ -2,7 +2,7 @@
 
 pub mod backup;
 pub mod etcd;
-mod join;
+pub mod join;
 mod restore;
 
 use std::io::Write as _;

@@ -2,6 +2,7 @@
 
 mod dev_security;
 pub mod dev_store;
+mod image;
 mod nodes;
 
 use std::io::IsTerminal as _;
@@ -101,6 +102,9 @@ pub struct BrokerArgs {
     /// Print this text as soon as clients can connect, for scripts that wait for it
     #[arg(long, value_name = "TEXT")]
     pub ready_line: Option<String>,
+    /// Choose the metadata store by Kafka's settings, as the image `kafka` does
+    #[arg(long, hide = true)]
+    pub kafka_image: bool,
     /// Log level: error, warn, info, debug, trace, or a filter such as info,ketcd::log=debug
     #[arg(long, value_name = "LEVEL", env = "KETCD_LOG_LEVEL")]
     pub log_level: Option<String>,
@@ -143,21 +147,27 @@ pub async fn dev(mut args: DevArgs, web_ui: WebUi) -> Outcome {
     if is_default {
         set("warn")?;
     }
-    run(config, web_ui, |node| {
-        let state = match (args.ephemeral, reused) {
-            (true, _) => "removed at the end".to_owned(),
-            (_, true) => format!("reused: {} topics", node.broker().image().topic_names.len()),
-            (_, false) => "new".to_owned(),
-        };
-        let seconds = (Clock::system().elapsed() - begun).as_secs_f64();
-        let data = format!("{} ({state})", data.display());
-        // A closed stdout is not an error.
-        let _ = output::text(&Screen::lines(&screen(node, &data, security.as_ref(), seconds)));
-        if is_default {
-            // This level was parsed successfully before.
-            let _ = set(&level);
-        }
-    })
+    let mut signals = StopSignals::new()?;
+    run(
+        config,
+        web_ui,
+        async || signals.recv().await,
+        |node| {
+            let state = match (args.ephemeral, reused) {
+                (true, _) => "removed at the end".to_owned(),
+                (_, true) => format!("reused: {} topics", node.broker().image().topic_names.len()),
+                (_, false) => "new".to_owned(),
+            };
+            let seconds = (Clock::system().elapsed() - begun).as_secs_f64();
+            let data = format!("{} ({state})", data.display());
+            // A closed stdout is not an error.
+            let _ = output::text(&Screen::lines(&screen(node, &data, security.as_ref(), seconds)));
+            if is_default {
+                // This level was parsed successfully before.
+                let _ = set(&level);
+            }
+        },
+    )
     .await
 }
 
@@ -171,21 +181,33 @@ pub fn scratch_of(args: &DevArgs) -> Outcome<Option<ScratchDir>> {
 
 /// Runs a broker until a signal stops it.
 pub async fn broker(args: BrokerArgs, web_ui: WebUi) -> Outcome {
-    let options = load_options(Mode::Broker, args.config, args.set);
-    let (config, _) = load(&options, args.log_level)?;
-    run(config, web_ui, |node| {
+    let options = load_options(Mode::Broker, args.config.clone(), args.set.clone());
+    if args.kafka_image {
+        return image::start(options, &args, web_ui).await;
+    }
+
+    let (config, _) = load(&options, args.log_level.clone())?;
+    let mut signals = StopSignals::new()?;
+    run(config, web_ui, async || signals.recv().await, |node| args.announce(node)).await
+}
+
+impl BrokerArgs {
+    fn announce(&self, node: &Node) {
         let listeners = node.listeners().iter().map(|bound| format!("{}://{}", bound.name, bound.address));
         info!(
             version = env!("CARGO_PKG_VERSION"),
             listeners = listeners.collect::<Vec<_>>().join(","),
             "ready"
         );
-        if let Some(line) = args.ready_line {
+        self.print_ready_line();
+    }
+
+    fn print_ready_line(&self) {
+        if let Some(line) = &self.ready_line {
             // A closed stdout is not an error.
             let _ = output::line(line);
         }
-    })
-    .await
+    }
 }
 
 /// `--port P` sets three ports and `--data` sets the log directory, both as configuration keys. Options that were not given are left out,
@@ -243,18 +265,22 @@ pub fn load(options: &LoadOptions, level: Option<String>) -> Outcome<(Config, Lo
     Ok((config, log))
 }
 
-/// Starts the broker on this thread's runtime, calls `ready`, and stops the broker on SIGTERM or SIGINT.
-async fn run(config: Config, web_ui: WebUi, ready: impl FnOnce(&Node)) -> Outcome {
+/// Starts the broker on this thread's runtime, calls `ready`, and stops the broker when `stop` returns a signal.
+async fn run(
+    config: Config,
+    web_ui: WebUi,
+    mut stop: impl AsyncFnMut() -> &'static str,
+    ready: impl FnOnce(&Node),
+) -> Outcome {
     sys::host::use_ordinary_pages();
     sys::host::raise_limits();
     sys::sigbus::install()
         .map_err(|error| Error::new(ErrorKind::Internal, format!("no handler for SIGBUS: {error}")))?;
-    let mut stop = StopSignals::new()?;
     let started = Arc::new(OnceLock::new());
     let node = tokio::select! {
         node = Node::start(config, web_ui(Arc::clone(&started))) => node.map_err(|error| start_error(&error))?,
         // No request was served, so nothing needs an ordered shutdown.
-        signal = stop.recv() => {
+        signal = stop() => {
             info!("{signal} during the start: stopped");
             return Ok(());
         }
@@ -265,11 +291,11 @@ async fn run(config: Config, web_ui: WebUi, ready: impl FnOnce(&Node)) -> Outcom
         tokio::time::sleep(START_ENDS_WITHIN).await;
         sys::program::unmap_code();
     });
-    let signal = stop.recv().await;
+    let signal = stop().await;
     info!("{signal}: stopping");
     tokio::select! {
         () = controlled_shutdown::wait_until_safe_to_stop(&node.broker().elections) => {}
-        signal = stop.recv() => warn!("{signal} again: stopping without waiting for other brokers"),
+        signal = stop() => warn!("{signal} again: stopping without waiting for other brokers"),
     }
     node.stop().await;
     info!("stopped");

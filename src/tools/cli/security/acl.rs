@@ -169,8 +169,9 @@ async fn list(args: ListArgs) -> Outcome {
 async fn delete(args: DeleteArgs) -> Outcome {
     let resource = args.resource.get();
     let of = resource.map_or_else(String::new, |(kind, name)| format!(" on {} {name}", word(&kind)));
-    confirm(args.yes, &format!("delete the ACLs for {}{of}", args.user))?;
-    let mut cluster = connect(&args.connect).await?;
+    let mut cluster =
+        connect_and_confirm(&args.connect, args.yes, &format!("delete the ACLs for {}{of}", args.user))
+            .await?;
     let filter = Filter { resource, principal: Some(principal(&args.user)) };
     let deleted = acls::delete_all(&mut cluster.first, &filter).await?;
     output::line(format!("deleted {}", count(deleted, "ACL")))

@@ -157,7 +157,7 @@ fn number(name: &str, value: &str) -> Outcome<f64> {
 }
 
 async fn unset(args: UnsetArgs) -> Outcome {
-    let mut cluster = connect(&args.connect).await?;
+    let mut cluster = connect_to_delete(&args.connect).await?;
     let mut names = args.quotas;
     if names.is_empty() {
         let rows = quotas(&mut cluster, &args.entity).await?;

@@ -101,8 +101,8 @@ async fn list(args: ListArgs) -> Outcome {
 }
 
 async fn delete(args: DeleteArgs) -> Outcome {
-    confirm(args.yes, &format!("delete {}", args.users.join(", ")))?;
-    let mut cluster = connect(&args.connect).await?;
+    let mut cluster =
+        connect_and_confirm(&args.connect, args.yes, &format!("delete {}", args.users.join(", "))).await?;
     let mut known = users::list(&mut cluster.first).await?;
     if let Some(user) = args.users.iter().find(|user| !known.contains_key(*user)) {
         return Err(

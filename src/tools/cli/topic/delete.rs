@@ -52,7 +52,7 @@ pub async fn run(args: DeleteArgs) -> Outcome {
         args.topics.iter().cloned().chain(args.ids.iter().map(ToString::to_string)).collect();
     let what = format!("delete {} and all records in it", all.join(", "));
     // A usage error is reported before an unreachable broker.
-    let connected = connect(&args.common.connect).await;
+    let connected = connect_to_delete(&args.common.connect).await;
     let mut cluster = connected.or_else(|error| can_confirm(args.yes, &what).and(Err(error)))?;
     if !args.ids.is_empty() && cluster.first.version_of::<DeleteTopicsRequest>()? < DELETES_BY_ID {
         return Err(Error::failure("this broker deletes topics only by name").at(cluster.address()));

@@ -62,7 +62,7 @@ pub async fn run(args: TrimArgs) -> Outcome {
     let what = format!("{which} records of {}", args.topic);
     can_confirm(args.yes, &what)?;
 
-    let mut cluster = connect(&args.common.connect).await?;
+    let mut cluster = connect_to_delete(&args.common.connect).await?;
     let mut topic = cluster.topic(&args.topic).await?;
     let requests = match &args.before {
         Some(before) => plan_trim(&mut cluster, &topic, before, &args).await?,

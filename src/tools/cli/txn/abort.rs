@@ -28,8 +28,12 @@ pub struct AbortArgs {
 /// Runs the command.
 pub async fn run(args: AbortArgs) -> Outcome {
     let ids = args.ids.join(", ");
-    confirm(args.yes, &format!("abort the transactions of {ids} and fence their producers"))?;
-    let mut cluster = connect(&args.connect).await?;
+    let mut cluster = connect_and_confirm(
+        &args.connect,
+        args.yes,
+        &format!("abort the transactions of {ids} and fence their producers"),
+    )
+    .await?;
     let mut results = Vec::new();
     for id in &args.ids {
         let aborted = abort(&mut cluster, id).await;

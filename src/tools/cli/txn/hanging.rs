@@ -47,6 +47,7 @@ pub async fn run(args: HangingArgs) -> Outcome {
         json!([partition, it.producer_id, it.start_offset, it.producer_epoch])
     })?;
     if args.abort && !open.is_empty() {
+        check_before_deleting(&args.common.connect, &mut cluster).await?;
         confirm(args.yes, &format!("abort {}", count(open.len(), "transaction")))?;
         for one in &open {
             abort(&mut cluster, one).await?;

@@ -15,6 +15,7 @@ use tokio::signal::unix::SignalKind;
 
 use self::plan::{NodePlan, Plan};
 use super::{DevArgs, ETCD_PORT_OFFSET, dev_store, load, scratch_of};
+use crate::cli::client::bootstrap::{Bootstrap, Source};
 use crate::cli::client::security::ClientSecurityArgs;
 use crate::cli::config::load_options;
 use crate::cli::prelude::*;
@@ -141,7 +142,7 @@ async fn is_formed(plan: &Plan) -> bool {
 /// The ports of the brokers that a client of this node finds. If its port is taken, the client may reach another cluster.
 async fn ports_known_to(node: &NodePlan) -> BTreeSet<i32> {
     let options = ConnectArgs {
-        bootstrap: format!("127.0.0.1:{}", node.port),
+        bootstrap: Bootstrap { list: format!("127.0.0.1:{}", node.port), source: Source::CommandLine },
         timeout: Duration::from_secs(2),
         security: ClientSecurityArgs::default(),
     };

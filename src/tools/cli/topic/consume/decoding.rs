@@ -8,7 +8,7 @@ use crate::schemas::{Decoder, RegistrySettings};
 
 const URL_VARIABLE: &str = "KETCD_SCHEMA_REGISTRY_URL";
 
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 pub struct DecodeArgs {
     /// Print Avro, Protobuf and JSON Schema records as JSON, with the schemas of a registry
     #[arg(long, requires = "schema_registry")]
@@ -17,7 +17,7 @@ pub struct DecodeArgs {
     registry: RegistryArgs,
 }
 
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 pub struct RegistryArgs {
     /// URL of the registry; its USER:PASSWORD is in KETCD_SCHEMA_REGISTRY_BASIC_AUTH_USER_INFO
     #[arg(long, value_name = "URL", env = URL_VARIABLE, hide_env_values = true)]

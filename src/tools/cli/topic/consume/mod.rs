@@ -39,47 +39,66 @@ On a terminal, control characters in records are escaped; a pipe or a file gets 
 pub struct ConsumeArgs {
     /// Name of the topic
     #[arg(value_name = "TOPIC")]
-    topic: String,
+    pub topic: String,
     /// Where to start: start, end, OFFSET, -N (the last N), @MILLIS, RFC 3339 time, or an age such as 10m
     #[arg(long, value_name = "WHERE", default_value = "end", allow_hyphen_values = true)]
-    from: Start,
+    pub from: Start,
     /// The same as --from start
     #[arg(long, conflicts_with = "from")]
-    from_beginning: bool,
+    pub from_beginning: bool,
     /// Read as a member of this group, and commit what is printed; --from applies where it has no offset
     #[arg(short = 'g', long, value_name = "GROUP", conflicts_with = "partition", value_parser = clap::builder::NonEmptyStringValueParser::new())]
-    group: Option<String>,
+    pub group: Option<String>,
     /// Only this partition (repeatable)
     #[arg(short = 'p', long, value_name = "N", value_delimiter = ',')]
-    partition: Vec<i32>,
+    pub partition: Vec<i32>,
     /// Stop after this many records
     #[arg(short = 'n', short_alias = 'c', long, value_name = "N")]
-    count: Option<u64>,
+    pub count: Option<u64>,
     /// Stop at the offsets that are the end when the command starts
     #[arg(short = 'e', long)]
-    exit_at_end: bool,
+    pub exit_at_end: bool,
     /// Stop when no record has come for this long, such as 10s
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
-    idle_timeout: Option<Duration>,
+    pub idle_timeout: Option<Duration>,
     /// Leave out aborted transactions, and stop before open ones
     #[arg(long)]
-    read_committed: bool,
+    pub read_committed: bool,
     #[command(flatten)]
-    decode: DecodeArgs,
+    pub decode: DecodeArgs,
     /// Format of a record
     #[arg(short = 'f', long, value_name = "FORMAT", default_value = "%s\\n", value_parser = Pattern::parse)]
-    format: Pattern,
+    pub format: Pattern,
     /// Output format
     #[arg(short, long, value_name = "plain|json", default_value = "plain", hide_possible_values = true)]
-    output: RecordFormat,
+    pub output: RecordFormat,
     #[command(flatten)]
-    connect: ConnectArgs,
+    pub connect: ConnectArgs,
 }
 
 /// kcat and rpk begin at the start.
 const NOTHING_BEFORE_END: &str = "warning: reading begins at the end of the topic, where -e stops it; --from start reads the records before it";
 
 impl ConsumeArgs {
+    /// The other options have their defaults.
+    pub fn new(topic: String, format: Pattern, connect: ConnectArgs) -> Self {
+        Self {
+            topic,
+            from: Start::End,
+            from_beginning: false,
+            group: None,
+            partition: Vec::new(),
+            count: None,
+            exit_at_end: false,
+            idle_timeout: None,
+            read_committed: false,
+            decode: DecodeArgs::default(),
+            format,
+            output: RecordFormat::Plain,
+            connect,
+        }
+    }
+
     /// Says what was understood of options that mean something else in kcat and rpk.
     fn explain_habits(&self) {
         let constant = self.format.constant().map(String::from_utf8_lossy);
@@ -100,6 +119,11 @@ impl ConsumeArgs {
 /// Runs the command.
 pub async fn run(args: ConsumeArgs) -> Outcome {
     args.explain_habits();
+    print_records(args).await.map(drop)
+}
+
+/// Returns how many it has printed.
+pub async fn print_records(args: ConsumeArgs) -> Outcome<u64> {
     let decoding = args.decode.decoding()?;
     let mut cluster = connect(&args.connect).await?;
     if args.read_committed {
@@ -132,7 +156,8 @@ pub async fn run(args: ConsumeArgs) -> Outcome {
     };
 
     if let Some(group) = args.group {
-        return in_group(consumer, Member::new(group, from), &mut cluster).await;
+        in_group(&mut consumer, Member::new(group, from), &mut cluster).await?;
+        return Ok(consumer.reader.sink.records);
     }
     if leaderless.is_some() {
         message!("warning: partitions without a leader are not read: see ketcd cluster health");
@@ -141,13 +166,14 @@ pub async fn run(args: ConsumeArgs) -> Outcome {
         consumer.print(&mut cluster).await?;
     }
     // A script must not take the records of the other partitions for the whole topic.
-    leaderless
-        .filter(|_| consumer.reader.sink.left > 0)
-        .map_or(Ok(()), |index| Err(no_leader(&args.topic, index)))
+    match leaderless {
+        Some(index) if consumer.reader.sink.left > 0 => Err(no_leader(&args.topic, index)),
+        _ => Ok(consumer.reader.sink.records),
+    }
 }
 
 /// Reads the partitions that the group assigns, until the end or a signal. Then commits and leaves, so that others need not wait.
-async fn in_group(mut consumer: Consumer, mut member: Member, cluster: &mut Cluster) -> Outcome {
+async fn in_group(consumer: &mut Consumer, mut member: Member, cluster: &mut Cluster) -> Outcome {
     let mut stop = StopSignals::new()?;
     let reading = async {
         loop {

@@ -1,0 +1,127 @@
+//! The process of etcd in a container.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use tokio::signal::unix::{Signal, SignalKind};
+
+use super::plan::MemberPlan;
+use super::quorum::{Address, Quorum};
+use crate::cli::meta::join::{Member, initial_cluster_state};
+use crate::cli::prelude::*;
+use crate::cli::signals::listen_for;
+use crate::net;
+use crate::sys::child::Child;
+
+/// With `--pre-vote`, a member that comes back does not depose the leader.
+const FIXED_OPTIONS: [&str; 4] =
+    ["--pre-vote", "--auto-compaction-retention=1h", "--logger=zap", "--log-level=error"];
+/// Other containers may be pulled or built first.
+const ADMITTED_WITHIN: Duration = Duration::from_mins(10);
+/// When all containers stop at once, the other brokers need the quorum for their last writes.
+const OUTLIVES_BROKER: Duration = Duration::from_secs(2);
+/// A leader tries for many seconds to hand over to members that have stopped. All that it has confirmed is on its disk.
+const STOPS_WITHIN: Duration = Duration::from_secs(1);
+
+pub struct Etcd {
+    process: Child,
+    child_ended: Signal,
+}
+
+impl Etcd {
+    pub async fn start(
+        quorum: &Quorum,
+        plan: &MemberPlan,
+        data: &Path,
+        cluster_id: Option<String>,
+    ) -> Outcome<Self> {
+        let member = Member {
+            data,
+            peer_url: &plan.advertised.for_peers().url(),
+            initial_cluster: &quorum.initial_cluster(),
+        };
+        let for_clients = listen_url(&plan.listener).await?;
+        let for_peers = listen_url(&plan.listener.for_peers()).await?;
+        let state = initial_cluster_state(&member, &quorum.client(), ADMITTED_WITHIN).await?;
+
+        let mut command = command();
+        command.args(FIXED_OPTIONS).arg("--data-dir").arg(data).args([
+            format!("--name={}", plan.advertised),
+            format!("--listen-client-urls={for_clients}"),
+            format!("--advertise-client-urls={}", plan.advertised.url()),
+            format!("--listen-peer-urls={for_peers}"),
+            format!("--initial-advertise-peer-urls={}", member.peer_url),
+            format!("--initial-cluster={}", member.initial_cluster),
+            format!("--initial-cluster-state={state}"),
+            format!("--initial-cluster-token={}", cluster_id.as_deref().unwrap_or("ketcd")),
+        ]);
+
+        let child_ended = listen_for(SignalKind::child())?;
+        let process = Child::spawn(command)
+            .map_err(|error| Error::failure(format!("the program etcd cannot be started: {error}")))?;
+        message!(
+            "a member of etcd runs in the place of the controller, at {}, with its data in {}",
+            plan.advertised,
+            data.display()
+        );
+        Ok(Self { process, child_ended })
+    }
+
+    pub async fn until_ended(&mut self) -> Error {
+        loop {
+            if let Err(error) = self.check_running() {
+                return error;
+            }
+            self.child_ended.recv().await;
+        }
+    }
+
+    /// Fails if it has ended by itself.
+    pub async fn stop(mut self) -> Outcome {
+        self.check_running()?;
+        tokio::time::sleep(OUTLIVES_BROKER).await;
+
+        self.process.terminate();
+        if tokio::time::timeout(STOPS_WITHIN, self.until_ended()).await.is_err() {
+            self.process.kill();
+            self.until_ended().await;
+        }
+        Ok(())
+    }
+
+    fn check_running(&mut self) -> Outcome {
+        match self.process.ended()? {
+            Some(how) => {
+                Err(Error::failure(format!("etcd has ended with {how}")).help("its last lines are above"))
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+/// etcd would take `ETCD_*` of another service for its settings, and send its traffic to a proxy.
+fn command() -> Command {
+    let mut command = Command::new("etcd");
+    command.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
+    if cfg!(target_arch = "aarch64") {
+        // Debian 12 has etcd 3.4, which asks for this.
+        command.env("ETCD_UNSUPPORTED_ARCH", "arm64");
+    }
+    command
+}
+
+/// etcd listens only on IP addresses.
+async fn listen_url(listener: &Address) -> Outcome<String> {
+    if listener.host.is_empty() {
+        return Ok(format!("http://0.0.0.0:{}", listener.port));
+    }
+
+    let unknown = |why: String| {
+        Error::new(ErrorKind::InvalidConfig, format!("the controller listener {listener}: {why}"))
+    };
+    let addresses = net::resolve(&listener.to_string()).await.map_err(|error| unknown(error.to_string()))?;
+    // As Java, take one and prefer IPv4: `localhost` also stands for `::1` where IPv6 is off.
+    let chosen = addresses.into_iter().min_by_key(std::net::SocketAddr::is_ipv6);
+    chosen.map(|address| format!("http://{address}")).ok_or_else(|| unknown("it has no address".to_owned()))
+}

@@ -1,0 +1,163 @@
+//! The main process of the image `kafka`. Where Kafka's settings name KRaft controllers, it runs members of etcd in their place.
+//!
+//! [`plan`] decides what a container runs.
+
+mod member;
+mod plan;
+mod quorum;
+#[cfg(test)]
+mod tests;
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use ketcd_base::warn;
+
+use self::member::Etcd;
+use self::plan::{Container, Plan};
+use self::quorum::Quorum;
+use super::{BrokerArgs, WebUi, load, run};
+use crate::cli::config::refuse;
+use crate::cli::prelude::*;
+use crate::cli::signals::StopSignals;
+use crate::client::reports::WarningKind;
+use crate::config::problem::Severity;
+use crate::config::{self, Config, ConfigErrors, Entry, LoadOptions, Settings};
+use crate::embedded_etcd;
+use crate::node::Node;
+use crate::sys::files::read::exists;
+
+const ENDPOINTS_VARIABLE: &str = "KETCD_ETCD_ENDPOINTS";
+/// How often a container says that it waits for etcd.
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Runs until a signal, or until the broker or etcd ends.
+pub async fn start(mut options: LoadOptions, args: &BrokerArgs, web_ui: WebUi) -> Outcome {
+    // Process 1 ignores the signals that it has no handler for.
+    let mut signals = StopSignals::new()?;
+    options.env.retain(|name, value| name != ENDPOINTS_VARIABLE || !value.is_empty());
+    let container = inspect(&options)?;
+    let plan = container.plan()?;
+
+    let config = if plan.has_broker() {
+        Some(load(&with_endpoints(options, plan.endpoints()), args.log_level.clone())?.0)
+    } else {
+        None
+    };
+
+    let mut etcd = None;
+    tokio::select! {
+        prepared = prepare_etcd(&plan, &container.settings, &mut etcd) => prepared?,
+        _ = signals.recv() => return Ok(()),
+    }
+
+    let stop = async || {
+        tokio::select! {
+            signal = signals.recv() => signal,
+            _ = until_ended(&mut etcd) => "the end of etcd",
+        }
+    };
+    let served = serve(config, &plan, args, web_ui, stop).await;
+
+    match etcd {
+        Some(etcd) => served.and(etcd.stop().await),
+        None => served,
+    }
+}
+
+fn inspect(options: &LoadOptions) -> Outcome<Container> {
+    let (settings, problems) = config::inspect(options);
+    if problems.iter().any(|problem| problem.severity == Severity::Error) {
+        return Err(refuse(&ConfigErrors { problems }));
+    }
+
+    let data = data_directory(&settings);
+    let as_single = config::load(&with_endpoints(options.clone(), Some("embedded".to_owned())));
+    Ok(Container {
+        settings,
+        host_name: config::sources::machine::host_name(&options.env, &options.read),
+        initial_controllers: options.env.get("KAFKA_INITIAL_CONTROLLERS").cloned().unwrap_or_default(),
+        has_endpoints_variable: options.env.contains_key(ENDPOINTS_VARIABLE),
+        has_embedded_store: has_embedded_store(&data),
+        has_data_of_kafka: exists(&data.join("__cluster_metadata-0")),
+        clients_authenticate: as_single.as_ref().is_ok_and(|config| config.broker().is_secured()),
+        uses_zookeeper: as_single.is_ok_and(|config| {
+            config.without_effect().values().flatten().any(|key| key == "zookeeper.connect")
+        }),
+    })
+}
+
+fn data_directory(settings: &Settings) -> PathBuf {
+    config::log_dirs(settings).into_iter().next().unwrap_or_default()
+}
+
+/// One that was copied to another etcd counts too: the broker then asks for that etcd.
+fn has_embedded_store(data: &Path) -> bool {
+    let names = [embedded_etcd::FILE_NAME, embedded_etcd::COPYING_FILE_NAME, embedded_etcd::COPIED_FILE_NAME];
+    names.iter().any(|name| exists(&data.join(name)))
+}
+
+fn with_endpoints(mut options: LoadOptions, endpoints: Option<String>) -> LoadOptions {
+    options.flags.extend(endpoints.map(|value| Entry::of_flag("--kafka-image", "etcd.endpoints", value)));
+    options
+}
+
+/// Starts the member of this container, if it has one, and waits until the quorum works.
+async fn prepare_etcd(plan: &Plan, settings: &Settings, etcd: &mut Option<Etcd>) -> Outcome {
+    let Plan::Cluster { quorum, member, .. } = plan else { return Ok(()) };
+    if let Some(member) = member {
+        let data = data_directory(settings).join("etcd");
+        *etcd = Some(Etcd::start(quorum, member, &data, settings.text("cluster.id")).await?);
+    }
+
+    tokio::select! {
+        works = until_quorum_works(quorum) => works,
+        error = until_ended(etcd) => Err(error),
+    }
+}
+
+async fn until_quorum_works(quorum: &Quorum) -> Outcome {
+    let etcd = quorum.client();
+    let stored = etcd.stored()?;
+    loop {
+        let read = async || stored.list("").await.map_err(|error| etcd.error(&error));
+        match retry(Some(REPORT_INTERVAL), read).await {
+            Err(error) if error.kind == ErrorKind::Unreachable => {
+                message!("waiting for etcd at {}: {}", quorum.endpoints(), quorum.what_it_needs())
+            }
+            // An etcd that refuses this read is running, and the broker has its login.
+            _ => return Ok(()),
+        }
+    }
+}
+
+async fn until_ended(etcd: &mut Option<Etcd>) -> Error {
+    match etcd {
+        Some(etcd) => etcd.until_ended().await,
+        None => std::future::pending().await,
+    }
+}
+
+/// A container without a `config` is only a controller.
+async fn serve(
+    config: Option<Config>,
+    plan: &Plan,
+    args: &BrokerArgs,
+    web_ui: WebUi,
+    mut stop: impl AsyncFnMut() -> &'static str,
+) -> Outcome {
+    let Some(config) = config else {
+        args.print_ready_line();
+        message!("{}: stopping", stop().await);
+        return Ok(());
+    };
+
+    let ready = |node: &Node| {
+        if let Plan::Single { warning: Some(warning) } = plan {
+            warn!("{warning}");
+            node.broker().cx.health.set_warning(WarningKind::SeparateCluster, Some((1, warning.clone())));
+        }
+        args.announce(node);
+    };
+    run(config, web_ui, stop, ready).await
+}

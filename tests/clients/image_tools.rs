@@ -1,0 +1,124 @@
+//! The tools of the image `kafka` have the exit codes and the standard output of Kafka's. Each side gets the same lines, on a broker of its own.
+
+use harness::{Broker, program};
+
+use crate::clients::kafka_tools::Tools;
+
+const INPUT: &str = "k1:one\nk2:two\n";
+
+const LINES: &str = "\
+kafka-topics --list
+kafka-topics --create --topic a.b --partitions 2 --replication-factor 1 --config retention.ms=5 --config cleanup.policy=compact,delete --config=segment.ms=7777
+kafka-topics --create --topic a.b
+kafka-topics --create --topic a.b --if-not-exists
+kafka-topics -create --topic=orders --partition 1
+kafka-topics --create --topic a/b
+kafka-topics --create --topic c --config unknown=1
+kafka-topics --create
+kafka-topics --list --describe
+kafka-topics --list --zookeeper localhost:2181
+kafka-topics --list --topic a.b,ord.*
+kafka-topics --list --topic order
+kafka-topics --list --topic (
+kafka-topics --alter --topic a.b --partitions 1
+kafka-topics --alter --topic a.b --partitions 3
+kafka-topics --alter --topic missing --partitions 3 --if-exists
+kafka-console-producer --topic orders
+kafka-console-producer --topic orders --property parse.key=true --property key.separator=:
+kafka-console-consumer --topic orders --from-beginning --max-messages 4 --formatter-property print.key=true
+kafka-console-consumer --topic orders --from-beginning --max-messages 3 --group readers-with-a-long-name
+kafka-console-consumer --topic orders --timeout-ms 500
+kafka-consumer-groups --describe --group readers-with-a-long-name
+kafka-consumer-groups --describe --group missing
+kafka-consumer-groups --list
+kafka-topics --list
+kafka-topics --describe --exclude-internal
+kafka-topics --describe --topic missing
+kafka-topics --describe --topic missing --if-exists
+kafka-topics --delete --topic missing
+kafka-topics --delete --topic missing --if-exists
+kafka-topics --delete --topic a.*
+kafka-topics --list --exclude-internal
+kafka-cluster cluster-id";
+
+fn class_of(script: &str) -> String {
+    let class = match script {
+        "kafka-topics" => "TopicCommand",
+        "kafka-console-producer" => "ConsoleProducer",
+        "kafka-console-consumer" => "consumer.ConsoleConsumer",
+        "kafka-consumer-groups" => "consumer.group.ConsumerGroupCommand",
+        "kafka-cluster" => "ClusterTool",
+        _ => "BrokerApiVersionsCommand",
+    };
+    format!("org.apache.kafka.tools.{class}")
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct Answer {
+    code: i64,
+    lines: Vec<String>,
+}
+
+impl Answer {
+    /// Leaves out Kafka's warnings, log lines and stack traces, and what is random.
+    fn new(code: i64, stdout: &str) -> Self {
+        let noise = ["WARNING", "Warning", "Option --", "\tat ", "org.apache.", "java.", "console-consumer-"];
+        let is_noise =
+            |line: &&str| noise.iter().any(|start| line.starts_with(start)) || line.contains(" ERROR ");
+        let without_id = |line: &str| {
+            line.trim_end()
+                .split('\t')
+                .filter(|field| !field.starts_with("TopicId: "))
+                .collect::<Vec<_>>()
+                .join("\t")
+        };
+        Self { code, lines: stdout.lines().filter(|line| !is_noise(line)).map(without_id).collect() }
+    }
+}
+
+fn of_kafka(tools: &Tools, line: &str) -> Answer {
+    let words: Vec<&str> = line.split(' ').chain(["--bootstrap-server", "@"]).collect();
+    let (code, stdout) = tools.stdout_of(&class_of(words[0]), &words[1..], INPUT);
+    // An exception that leaves `main` ends a JVM with 1, and is printed on standard error.
+    if code < 0 { Answer::new(1, "") } else { Answer::new(code, &stdout) }
+}
+
+fn of_ketcd(broker: &Broker, line: &str) -> Answer {
+    let line = format!("kafka-tool {line} --bootstrap-server {}", broker.bootstrap());
+    let output = program::run_with(&line.split(' ').collect::<Vec<_>>(), INPUT);
+    Answer::new(output.code.into(), &output.stdout)
+}
+
+#[test]
+fn command_lines_give_what_kafkas_tools_give() {
+    let [for_kafka, for_ketcd] =
+        [(); 2].map(|()| Broker::start_ephemeral(&["--set", "cluster.id=4L6g3nShT-eMCtK--X86sw"]));
+    let Some(tools) = Tools::on(for_kafka.bootstrap()) else { return };
+
+    let answers = LINES.lines().map(|line| (line, of_kafka(&tools, line), of_ketcd(&for_ketcd, line)));
+    let different: Vec<_> = answers.filter(|(_, kafka, ketcd)| kafka != ketcd).collect();
+    assert!(different.is_empty(), "{different:#?}");
+}
+
+#[test]
+fn api_versions_are_those_that_kafkas_tool_prints() {
+    let broker = Broker::start_ephemeral(&[]);
+    let Some(tools) = Tools::on(broker.bootstrap()) else { return };
+
+    // Kafka's tool adds what its own version knows.
+    let of_broker = |answer: Answer| -> Vec<String> {
+        let served = answer.lines.iter().filter(|line| !line.contains("UNSUPPORTED"));
+        served.map(|line| line.split(" [usable").next().unwrap().to_owned()).collect()
+    };
+    let line = "kafka-broker-api-versions";
+    assert_eq!(of_broker(of_ketcd(&broker, line)), of_broker(of_kafka(&tools, line)));
+}
+
+#[test]
+fn deletion_of_a_name_with_a_dot_leaves_similar_topics() {
+    let broker = Broker::start_ephemeral(&[]);
+    broker.run(&["topic", "create", "a.b", "a-b"]).ok();
+
+    of_ketcd(&broker, "kafka-topics --delete --topic a.b");
+    assert_eq!(of_ketcd(&broker, "kafka-topics --list").lines, ["a-b"]);
+}

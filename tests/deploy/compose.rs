@@ -1,0 +1,121 @@
+//! What Compose files do with the image `kafka`. Their services share one [`Container`], each with an address and a data directory of its own.
+
+use harness::etcd::Release;
+use harness::skip;
+
+use super::container::Container;
+
+const VARIABLES: &str = "SHELL=sh CLUSTER_ID=4L6g3nShT-eMCtK--X86sw KAFKA_CONTROLLER_LISTENER_NAMES=CONTROLLER \
+    KAFKA_GROUP_INITIAL_REBALANCE_DELAY_MS=0 KAFKA_OFFSETS_TOPIC_NUM_PARTITIONS=1 KETCD_ADMIN_LISTEN=127.0.0.1:0 KETCD_TIMEOUT=120s";
+
+/// Functions of the shell. The first argument of each is the id of a node.
+const FUNCTIONS: &str = r#"
+for id in 1 2 3; do echo "127.0.0.1$id kafka$id" >>/etc/hosts; done
+up() {
+    KAFKA_NODE_ID=$1 KAFKA_PROCESS_ROLES=${2:-broker,controller} KAFKA_LOG_DIRS=/data$1 \
+        KAFKA_LISTENERS=PLAINTEXT://kafka$1:9092,CONTROLLER://kafka$1:9093 /etc/kafka/docker/run &
+    echo $! >"/tmp/$1"
+}
+pid() { cat "/tmp/$1"; }
+etcd_of() { grep -l "^PPid:.$(pid "$1")$" /proc/[0-9]*/status | cut -d / -f 3; }
+crash() { kill -KILL $(pid "$1") $(etcd_of "$1"); ! wait $(pid "$1"); }
+healthy() { until ketcd cluster health -b "kafka$1" >/dev/null 2>&1; do sleep 0.5; done; }
+"#;
+
+const THREE_VOTERS: &str = "KAFKA_CONTROLLER_QUORUM_VOTERS=1@kafka1:9093,2@kafka2:9093,3@kafka3:9093";
+const ONE_VOTER: &str = "KAFKA_CONTROLLER_QUORUM_VOTERS=1@kafka1:9093";
+
+fn start(variables: &str) -> Option<Container> {
+    Release::Debian.etcd().inspect_err(|why| skip(why)).ok()?;
+    let mut services = Container::start(&format!("{VARIABLES} {variables}"), "")?;
+    services.ok(FUNCTIONS);
+    Some(services)
+}
+
+#[test]
+fn three_voters_are_one_cluster_that_survives_the_loss_of_each_and_a_restart_of_all() {
+    let Some(mut services) = start(THREE_VOTERS) else { return };
+    let job =
+        "kafka-topics.sh --bootstrap-server kafka1:9092 --create --topic orders --replication-factor 3 &";
+    services.exec(job, "waiting for a broker");
+    services.ok("job=$!; up 1; up 2; up 3; wait $job");
+
+    for (lost, other) in [(1, 2), (2, 3), (3, 1)] {
+        services.ok(&format!("healthy {other} && crash {lost} && echo {lost} | ketcd topic produce orders --idempotent -b kafka{other}"));
+        if lost != 2 {
+            services.ok(&format!("rm -r /data{lost}"));
+        }
+        services.ok(&format!("up {lost}; cub kafka-ready -b kafka{lost}:9092 3 120 && healthy {lost}"));
+    }
+
+    services.ok("kill $(pid 1) $(pid 2) $(pid 3) && wait $(pid 1) && wait $(pid 2) && wait $(pid 3)");
+    services.ok("up 1; up 2; up 3; healthy 2");
+    let consumer = "kafka-console-consumer --bootstrap-server kafka2:9092 --topic orders --from-beginning --max-messages 3";
+    services.ok(&format!(r#"test "$({consumer} | xargs)" = '1 2 3'"#));
+}
+
+#[test]
+fn brokers_use_a_node_that_is_only_a_controller_and_that_ends_with_its_etcd() {
+    let Some(mut services) = start(ONE_VOTER) else { return };
+    services.ok("up 2 broker; up 3 broker; up 1 controller; cub kafka-ready 2 120 -b kafka3:9092");
+
+    services.ok("kill -KILL $(etcd_of 1) && ! wait $(pid 1)");
+    services.exec("", "etcd has ended with signal 9");
+}
+
+#[test]
+fn broker_beside_a_single_voter_with_both_roles_says_what_it_lacks() {
+    let Some(mut services) = start(ONE_VOTER) else { return };
+    services.exec("up 1; up 2 broker", "deploy/compose.yaml");
+    services.ok("kill $(pid 2) && wait $(pid 2)");
+}
+
+#[test]
+fn broker_whose_volume_has_an_embedded_store_keeps_it_and_warns_in_health() {
+    let Some(mut services) = start(ONE_VOTER) else { return };
+    services.ok("up 1; kafka-topics --bootstrap-server kafka1:9092 --create --topic kept && kill $(pid 1) && wait $(pid 1)");
+
+    services.ok(&format!(
+        "export {THREE_VOTERS}; up 1; kafka-topics --bootstrap-server kafka1:9092 --describe --topic kept"
+    ));
+    services
+        .ok("until ketcd cluster health -b kafka1 2>&1 | grep 'a cluster of its own'; do sleep 0.5; done");
+}
+
+#[test]
+fn server_starts_with_overrides_and_health_checks_need_no_advertised_address() {
+    let Some(mut services) =
+        start("KAFKA_NUM_PARTITIONS=2 KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://localhost:1")
+    else {
+        return;
+    };
+    services.ok("echo listeners=PLAINTEXT://:9092 >file; kafka-server-start.sh file --override num.partitions=5 --override=unknown.key=1 &");
+
+    for check in [
+        "kafka-topics -list --bootstrap-server=PLAINTEXT://localhost:9092 '||' exit 1",
+        "KAFKA_BROKER_ID=ignored kafka-topics --bootstrap-server :9092 --create --topic t",
+        "kafka-topics --bootstrap-server localhost:9092 --describe | grep 'PartitionCount: 5'",
+        "kafka-cluster.sh cluster-id --bootstrap-server localhost:9092 | grep -x \"Cluster ID: $CLUSTER_ID\"",
+        "kafka-broker-api-versions --bootstrap-server localhost:9092",
+        "! cub kafka-ready -b localhost:9092 2 0",
+        "kafka-topics --bootstrap-server localhost:9092 --describe --under-replicated-partitions 2>&1 | grep 'ketcd cluster health'",
+    ] {
+        services.ok(check);
+    }
+}
+
+#[test]
+fn broker_and_tools_log_in_by_the_jaas_file_of_kafka_opts() {
+    let variables = "KAFKA_OPTS=-Djava.security.auth.login.config=/jaas KAFKA_SASL_ENABLED_MECHANISMS=PLAIN \
+        KAFKA_ADVERTISED_LISTENERS=SASL_PLAINTEXT://localhost:9092";
+    let Some(mut services) = start(variables) else { return };
+    services.ok(r#"echo 'KafkaServer { PlainLoginModule required user_app = "one"; }; // the broker
+        KafkaClient { PlainLoginModule required username=app password=one; };' >/jaas"#);
+    services.ok(
+        r"printf 'security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN' >client; /etc/kafka/docker/run &",
+    );
+
+    let list = "kafka-topics --list --bootstrap-server localhost:9092 --command-config client";
+    services.ok(list);
+    services.ok(&format!("sed -i s/password=one/password=two/ /jaas && ! {list}"));
+}
