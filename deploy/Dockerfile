@@ -42,11 +42,11 @@ COPY deploy/kafka/confluent /etc/confluent/docker
 COPY deploy/kafka/bin /usr/local/bin
 # The user of apache/kafka: volumes that it wrote stay readable. Testcontainers writes scripts as this user.
 RUN useradd --uid 1000 --home-dir /home/appuser --create-home appuser \
- && mkdir -p /var/lib/kafka/data /mnt/shared/config /opt/kafka /opt/bitnami/kafka \
+ && mkdir -p /var/lib/kafka/data /mnt/shared/config /opt/kafka /opt/bitnami/kafka /bitnami/kafka/data /tmp/kraft-combined-logs /tmp/kafka-logs \
  && ln -s /usr/local/bin /opt/kafka/bin \
  && ln -s /usr/local/bin /opt/bitnami/kafka/bin \
  && find /usr/local/bin -mindepth 1 ! -name '*.sh' -exec ln -s {} /usr/bin \; \
- && chown -R appuser /var/lib/kafka/data /opt/kafka /etc/confluent/docker
+ && chown -R appuser /var/lib/kafka /bitnami /tmp/kraft-combined-logs /tmp/kafka-logs /opt/kafka /etc/confluent/docker
 USER appuser
 WORKDIR /home/appuser
 EXPOSE 9092

@@ -234,3 +234,40 @@ fn controller_needs_no_rights_to_apply_its_folder() {
         "a client has only that right"
     );
 }
+
+#[test]
+fn retention_stays_in_its_old_place_if_the_new_one_does_not_get_it() {
+    let broker = Broker::start_ephemeral(&[]);
+    let apply = |defaults: &str, topic: &str| {
+        let text = format!(
+            "kind: ClusterSettings\nspec: {{config: {{{defaults}}}}}\n---\nkind: KafkaTopic\n{topic}"
+        );
+        broker.run_with(&["apply", "-f", "-", "--prune", "--yes"], &text)
+    };
+    let topic = |spec: &str| format!("metadata: {{name: t}}\nspec: {{{spec}}}");
+    let assert_has_a_year = |after: &dyn std::fmt::Debug| {
+        let settings = broker.run(&["config", "describe", "--topic", "t", "-o", "json"]).ok();
+        assert!(settings.contains("31536000000"), "{after:?}");
+    };
+
+    apply("log.retention.ms: 365d", &topic("config: {segment.bytes: 2000000}")).ok();
+    for (defaults, topic) in [
+        ("", topic("replicas: 3, config: {retention.ms: 365d}")),
+        (
+            "log.retention.ms: 3d, log.segment.bytes: 2000000",
+            topic("replicas: 3, config: {retention.ms: 365d}"),
+        ),
+        ("", topic("config: {log.retention.ms: 365d}")),
+        ("retention.ms: 365d", topic("")),
+        (
+            "",
+            "metadata: {name: t, annotations: {strimzi.io/pause-reconciliation: 'true'}}\nspec: {}"
+                .to_owned(),
+        ),
+    ] {
+        assert_has_a_year(&apply(defaults, &topic));
+    }
+
+    apply("", &topic("config: {retention.ms: 365d}")).ok();
+    assert_has_a_year(&apply("retention.ms: 365d", &topic("config: {}")));
+}

@@ -64,6 +64,49 @@ fn brokers_use_a_node_that_is_only_a_controller_and_that_ends_with_its_etcd() {
 }
 
 #[test]
+fn broker_refuses_a_new_cluster_that_has_the_id_of_its_own() {
+    let Some(mut services) = start(ONE_VOTER) else { return };
+    services.ok("up 1 controller; up 2 broker; healthy 2 && ketcd topic create old -b kafka2");
+    services.ok("kill $(pid 2) && wait $(pid 2) && crash 1 && rm -r /data1");
+
+    // The revision of the new etcd passes the one that broker 2 has seen.
+    services.ok("up 1 controller; up 3 broker; healthy 3 && for n in $(seq 30); do ketcd topic create new$n -b kafka3; done");
+    services.ok("up 2 broker; ! wait $(pid 2) && ls /data2/old-0");
+}
+
+#[test]
+fn voter_with_an_earlier_volume_refuses_the_cluster_that_the_others_have_founded() {
+    let Some(mut services) = start(THREE_VOTERS) else { return };
+    services.ok("up 1; up 2; up 3; cub kafka-ready -b kafka1:9092 3 120 && crash 1 && crash 2 && crash 3");
+
+    services.ok("rm -r /data2 /data3; up 2; up 3; healthy 2");
+    services.exec("up 1", "belongs to an earlier cluster");
+}
+
+#[test]
+fn consumer_reads_a_partition_again_that_had_no_leader_for_a_while() {
+    let Some(mut services) = start(ONE_VOTER) else { return };
+    services.ok("up 1 controller; up 2 broker; up 3 broker; cub kafka-ready 2 120 -b kafka2:9092 && export KETCD_BROKERS=kafka2");
+    services.ok("ketcd topic create t -p 2 -r 1 && echo first | ketcd topic produce t");
+    services.exec(r"ketcd topic consume t --from start -n 3 -f 'got %s\n' & consumer=$!", "got first");
+
+    services.ok("kill $(pid 3) && wait $(pid 3); up 3 broker; healthy 3 && healthy 2");
+    services
+        .ok("echo a | ketcd topic produce t -p 0 && echo b | ketcd topic produce t -p 1 && wait $consumer");
+}
+
+#[test]
+fn volume_of_bitnami_has_the_settings_and_gets_the_records() {
+    let Some(mut services) = start("") else { return };
+    services.ok("mkdir /bitnami && mount -t tmpfs volume /bitnami && mkdir -p /bitnami/kafka/config");
+    // This is also the default of the admin port.
+    services.ok("echo listeners=PLAINTEXT://localhost:9192 >/bitnami/kafka/config/server.properties");
+
+    services.ok("env -u KETCD_ADMIN_LISTEN /etc/kafka/docker/run &");
+    services.ok("echo a | kafka-console-producer --bootstrap-server localhost:9192 --topic t && ls /bitnami/kafka/data/t-0");
+}
+
+#[test]
 fn broker_beside_a_single_voter_with_both_roles_says_what_it_lacks() {
     let Some(mut services) = start(ONE_VOTER) else { return };
     services.exec("up 1; up 2 broker", "deploy/compose.yaml");
@@ -107,9 +150,9 @@ fn server_starts_with_overrides_and_health_checks_need_no_advertised_address() {
 #[test]
 fn broker_and_tools_log_in_by_the_jaas_file_of_kafka_opts() {
     let variables = "KAFKA_OPTS=-Djava.security.auth.login.config=/jaas KAFKA_SASL_ENABLED_MECHANISMS=PLAIN \
-        KAFKA_ADVERTISED_LISTENERS=SASL_PLAINTEXT://localhost:9092";
+        KAFKA_SASL_MECHANISM_INTER_BROKER_PROTOCOL=PLAIN KAFKA_ADVERTISED_LISTENERS=SASL_PLAINTEXT://localhost:9092";
     let Some(mut services) = start(variables) else { return };
-    services.ok(r#"echo 'KafkaServer { PlainLoginModule required user_app = "one"; }; // the broker
+    services.ok(r#"echo 'KafkaServer { PlainLoginModule required username=app password=one user_app = "one"; }; // the broker
         KafkaClient { PlainLoginModule required username=app password=one; };' >/jaas"#);
     services.ok(
         r"printf 'security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN' >client; /etc/kafka/docker/run &",

@@ -77,7 +77,7 @@ fn apply_that_is_refused_changes_nothing_of_the_topic() {
 #[test]
 fn apply_without_permissions_on_the_cluster_leaves_the_retention_of_the_topic() {
     let authorizer = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
-    run(2, &[authorizer, "allow.everyone.if.no.acl.found=true"], async |tiered| {
+    run(2, &[authorizer, "etcd.insecure=true", "allow.everyone.if.no.acl.found=true"], async |tiered| {
         tiered.command("topic create t -p 1 -r 1 -c retention.ms=365d").ok();
         tiered
             .command("acl add --user * --cluster --operation describe,describe-configs,cluster-action")

@@ -4,7 +4,7 @@ pub use serde::Serialize;
 
 pub use super::client::{Cluster, name_of};
 pub use super::error::{Error, ErrorKind, Outcome, check};
-pub use super::wait::retry;
+pub use super::wait::{retry, retry_with_failover};
 pub use super::words::{self, count};
 pub use crate::client::admin::{text, topic_name};
 pub use crate::client::messages::metadata_response::MetadataResponseTopic;

@@ -20,6 +20,18 @@ pub async fn retry<T>(limit: Option<Duration>, mut attempt: impl AsyncFnMut() ->
     }
 }
 
+/// As [`retry`], for requests whose broker may be replaced by another. One attempt at a silent host takes the whole `limit`, so its
+/// successor gets one more.
+pub async fn retry_with_failover<T>(
+    limit: Duration,
+    mut attempt: impl AsyncFnMut() -> Outcome<T>,
+) -> Outcome<T> {
+    match retry(Some(limit), &mut attempt).await {
+        Err(error) if error.kind == ErrorKind::Unreachable => attempt().await,
+        ended => ended,
+    }
+}
+
 /// The part of [`retry`] that is compiled once for all its callers.
 struct Backoff {
     limit: Option<Duration>,
@@ -44,5 +56,19 @@ impl Backoff {
         tokio::time::sleep(self.pause).await;
         self.pause = (self.pause * 2).min(PAUSE_MAX);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[test]
+    fn successor_of_a_broker_that_took_all_the_time_is_asked() {
+        let mut answers = vec![Ok(()), Err(Error::new(ErrorKind::Unreachable, "no response"))];
+        let retried = retry_with_failover(Duration::ZERO, async || answers.pop().unwrap());
+        assert_eq!(retried.now_or_never(), Some(Ok(())));
     }
 }

@@ -125,7 +125,11 @@ impl Config {
         let own = set.map(|text| Synonym { name: key.name, value: Some(text.clone()), source: own });
         let broker_keys = key.synonyms.iter().filter_map(|synonym| BROKER_KEYS.get(synonym.name));
         let others = broker_keys.flat_map(|broker_key| self.synonyms_of(broker_key, dynamic));
-        let synonyms: Vec<Synonym> = own.into_iter().chain(others).collect();
+        let mut synonyms: Vec<Synonym> = own.into_iter().chain(others).collect();
+        // Kafka lists no default of a coarser synonym.
+        let finest = key.synonyms.first().map(|synonym| synonym.name);
+        synonyms.retain(|synonym| synonym.source != ConfigSource::Default || Some(synonym.name) == finest);
+
         // The default of a coarser synonym does not apply if a finer synonym is set. Source and value follow topic_config.
         let source = synonyms.iter().map(|it| it.source).find(|source| *source != ConfigSource::Default);
         let value = set.cloned().or_else(|| Some(self.topic_default(key, dynamic)?.to_text()));

@@ -92,6 +92,8 @@ pub struct MetadataOptions {
     pub data_may_be_lost: bool,
     /// The cluster id on this node's disks, if any.
     pub known_cluster_id: Option<String>,
+    /// The id of a cluster that this broker creates; `None`: a random one.
+    pub new_cluster_id: Option<String>,
     /// Incarnations of this broker since which its disks have lost no data. They include the last registered one,
     /// unless the disks are older.
     pub intact_incarnations: Vec<Uuid>,
@@ -184,6 +186,7 @@ impl MetadataOptions {
             registration: BrokerImage { features: features::supported(), ..registration },
             data_may_be_lost: true,
             known_cluster_id: None,
+            new_cluster_id: None,
             intact_incarnations: Vec::new(),
             state_dir,
             clock: Clock::system(),

@@ -9,7 +9,6 @@ use super::current::Current;
 use super::owners::{Edits, Owners, stored};
 use super::plan::{Change, Plan, Step, alter_same_topic, hold_back_dependents};
 use crate::client::BrokerConn;
-use crate::client::admin::configs::Resource;
 use crate::client::admin::{AdminError, acls, configs, quotas, replicas, topics, users};
 use crate::protocol::error::ErrorCode;
 use crate::types::ids::encode_uuid;
@@ -83,8 +82,7 @@ async fn validate_topics(
     plan: &mut Plan,
     present: &Current,
 ) -> Result<(), AdminError> {
-    let changes_defaults =
-        plan.changes.iter().any(|change| matches!(change.step, Step::Config(Resource::AllBrokers, _)));
+    let changes_defaults = plan.changes.iter().any(Change::is_of_broker_config);
     for of_topic in plan.changes.chunk_by_mut(alter_same_topic) {
         let comes_with_defaults = changes_defaults && of_topic.iter().any(Change::is_of_topic_config);
         if requests(of_topic).count() < 2 && !comes_with_defaults {
@@ -185,7 +183,7 @@ async fn keep_newly_listed(
     changes: &mut [Change],
     owner: &str,
 ) -> Result<(), AdminError> {
-    for change in changes.iter_mut().filter(|change| change.is_pruned) {
+    for change in changes.iter_mut().filter(|change| change.is_pruned && change.error.is_none()) {
         let owners = stored::read_one(peer, &change.subject).await?;
         let other = owners.other_listing(&change.subject, owner);
         change.error = other.map(|other| format!("the files of owner {other} list it now"));

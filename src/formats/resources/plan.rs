@@ -108,11 +108,25 @@ impl Change {
     }
 
     /// Whether it must not be made without `other`. If a setting moves between a topic and the brokers' default, half of that would give the
-    /// topic a value that nobody has chosen for it, such as a short retention.
+    /// topic a value that nobody has chosen for it, such as a short retention. Keys are not compared, because the refused one may be misspelt.
     fn needs(&self, other: &Self) -> bool {
-        alter_same_topic(self, other)
-            || (self.action == Action::Remove && other.changes_default_of(self))
-            || (other.action == Action::Add && self.changes_default_of(other))
+        if self.is_of_broker_config() {
+            return other.is_of_broker_config()
+                || (self.is_of_topic_default() && other.is_topic_config(Action::Add));
+        }
+        alter_same_topic(self, other) || (self.is_topic_config(Action::Remove) && other.is_of_broker_config())
+    }
+
+    fn is_topic_config(&self, action: Action) -> bool {
+        self.is_of_topic_config() && self.action == action
+    }
+
+    pub(super) const fn is_of_broker_config(&self) -> bool {
+        matches!(self.step, Step::Config(Resource::AllBrokers, _))
+    }
+
+    pub(super) fn is_of_topic_default(&self) -> bool {
+        matches!(&self.step, Step::Config(Resource::AllBrokers, key) if registry::topic_synonym_of(key).is_some())
     }
 
     fn changes_default_of(&self, other: &Self) -> bool {
@@ -147,15 +161,15 @@ fn hold_back_if_refused(changes: &mut [Change]) {
 /// Holds back the changes from `first` on that need one with an error.
 pub(super) fn hold_back_dependents(changes: &mut [Change], first: usize) {
     let mut refused: Vec<Change> = changes.iter().filter(|change| change.error.is_some()).cloned().collect();
-    for together in changes.split_at_mut(first).1.chunk_by_mut(alter_same_topic) {
-        if together.iter().all(|change| change.error.is_some()) {
-            continue;
+    while !refused.is_empty() {
+        let mut held_back = Vec::new();
+        for change in changes.iter_mut().skip(first).filter(|change| change.error.is_none()) {
+            if let Some(needed) = refused.iter().find(|other| change.needs(other)) {
+                hold_back(std::slice::from_mut(change), &needed.subject);
+                held_back.push(change.clone());
+            }
         }
-
-        if let Some(needed) = refused.iter().find(|other| together.iter().any(|change| change.needs(other))) {
-            hold_back(together, &needed.subject);
-            refused.extend_from_slice(together);
-        }
+        refused = held_back;
     }
 }
 
@@ -233,12 +247,11 @@ impl Plan {
     /// Moves the changes of a topic, which begin at `first`, so that it has its own value before the default changes.
     fn put_before_defaults_that_need_them(&mut self, first: usize) {
         let (earlier, of_topic) = self.changes.split_at(first);
-        let mut defaults =
-            earlier.iter().filter(|change| matches!(change.step, Step::Config(Resource::AllBrokers, _)));
-        let is_needed = defaults.clone().any(|default| of_topic.iter().any(|change| default.needs(change)));
-        let needs_one = defaults.any(|default| of_topic.iter().any(|change| change.needs(default)));
+        let mut added = of_topic.iter().filter(|change| change.action == Action::Add);
+        let is_needed = added.any(|change| earlier.iter().any(|default| default.changes_default_of(change)));
+        let needs_defaults = of_topic.iter().any(|change| change.action == Action::Remove);
 
-        if is_needed && !needs_one {
+        if is_needed && !needs_defaults {
             let count = of_topic.len();
             self.changes.rotate_right(count);
         }

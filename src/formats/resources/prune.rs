@@ -16,6 +16,12 @@ impl Plan {
         for change in removals(wanted, present).into_iter().filter(|it| !listed.contains_key(&it.subject)) {
             let Some(identity) = identities.get(&change.subject) else { continue };
             match owners.verdict(owner, &change.subject, identity) {
+                PruneDecision::Delete if change.is_of_topic_default() && !wanted.paused_topics.is_empty() => {
+                    self.notes.push(format!(
+                        "not pruned, because paused topics may rely on it: {}",
+                        change.subject
+                    ));
+                }
                 PruneDecision::Delete => self.changes.push(Change { is_pruned: true, ..change }),
                 PruneDecision::NotMade => {}
                 PruneDecision::Replaced => replaced.push(change.subject),

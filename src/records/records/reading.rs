@@ -106,6 +106,13 @@ impl<S: Sink> TopicReader<S> {
         self.ends.as_ref().is_none_or(|ends| ends.get(&partition).is_some_and(|end| next < end))
     }
 
+    fn waits_for_leader(&self) -> bool {
+        self.topic
+            .partitions
+            .iter()
+            .any(|partition| partition.leader_id.0 < 0 && self.wants(partition.partition_index))
+    }
+
     /// Sends one fetch to every leader.
     pub async fn round(&mut self, cluster: &mut Cluster) -> Outcome {
         let needs_aborted = std::mem::take(&mut self.needs_aborted);
@@ -118,7 +125,7 @@ impl<S: Sink> TopicReader<S> {
             Some((*leader, self.request(partitions, wait, isolation)?))
         };
         let requests: Vec<_> = leaders.iter().filter_map(request).collect();
-        let mut is_stale = requests.is_empty();
+        let mut is_stale = requests.is_empty() || self.waits_for_leader();
         let mut lost = Ok(());
         for (leader, response) in cluster.call_brokers(requests, version_max(&self.topic)).await {
             match response {

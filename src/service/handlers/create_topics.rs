@@ -39,7 +39,7 @@ impl AsyncApi for CreateTopicsRequest {
         let are_many = self.topics.len() > LOGGED_ONE_BY_ONE && !validate_only;
         let created = self.topics.into_iter().map(|topic| {
             let partitions = if validate_only { 0 } else { partitions(&context, &topic) };
-            let allowed = check(&access, &topic).map_err(ApiError::from);
+            let allowed = check(&access, &topic);
             let counted = allowed.and_then(|()| mutations.count(partitions));
             let admitted = counted.and(check_once(&repeated, &topic.name, "topic"));
             let name = topic.name.clone();

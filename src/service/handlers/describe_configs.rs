@@ -215,7 +215,8 @@ fn rows(
     let entries = entries(&image, &entity);
     match entity {
         ConfigEntity::Topic(name) if image.topic(name.as_str()).is_none() => {
-            Err(ErrorCode::UnknownTopicOrPartition.into())
+            // Kafka sends an empty message here.
+            Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, ""))
         }
         ConfigEntity::Topic(_) => {
             Ok(broker.cx.config.describe_topic(entries, &dynamic, |name| is_asked(resource, name)))

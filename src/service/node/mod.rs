@@ -98,6 +98,7 @@ impl Node {
             options.start_waits_for = waits_for;
             options.topic_defaults = options::topic_defaults(&config);
             options.known_cluster_id = log_dirs.cluster_id();
+            options.new_cluster_id.clone_from(&keys.cluster_id);
             options.intact_incarnations = log_dirs.intact_incarnations();
             let metadata = Metadata::connect(options).await?;
             // The registration has published the address.

@@ -141,6 +141,7 @@ async fn more_readers_than_the_cache_holds_all_get_their_blocks_within_its_budge
 
 #[test]
 fn inherited_record_with_an_impossible_timestamp_has_waited_for_the_limit() {
-    let arrival = |timestamp| super::plan::Arrivals::of_inherited(timestamp, 9_000, Duration::from_secs(2));
+    let arrival =
+        |timestamp| super::plan::Arrivals::of_inherited(timestamp, 9_000, std::time::Duration::from_secs(2));
     assert_eq!([1, 8_000, 9_001].map(arrival), [7_000, 8_000, 7_000]);
 }

@@ -188,6 +188,40 @@ fn log_that_has_lost_its_end_gets_it_from_its_backup_before_it_serves() {
 }
 
 #[test]
+fn log_that_has_lost_the_end_of_a_transaction_is_replaced_by_its_backup_on_all_replicas() {
+    let settings = [
+        "remote.storage.backup.topics=t",
+        "transaction.state.log.replication.factor=1",
+        "transaction.state.log.num.partitions=1",
+    ];
+    run(2, &settings, async |tiered| {
+        let own = [("remote.storage.enable", "false"), ("unclean.leader.election.enable", "true")];
+        let partition = tiered.create(&[2, 1], &own).await;
+        // This puts the transaction coordinator on the leader.
+        tiered.cluster.stop(1);
+        begin_transaction(&mut partition.leader().await, "t", "writer", 600_000).await;
+        tiered.cluster.restart(1).await;
+        tiered.cluster.until_in_sync("t").await;
+
+        tiered.cluster.stop(1);
+        partition.write(1..3).await;
+        begin_transaction(&mut partition.leader().await, "t", "writer", 600_000).await;
+        until_announced(tiered, &["t-0: its backup, up to offset 3"]);
+
+        tiered.cluster.stop(2);
+        tiered.cluster.restart(1).await;
+        partition.write(4..5).await;
+        tiered.cluster.restart(2).await;
+        tiered.cluster.until_in_sync("t").await;
+        assert_eq!(tiered.consume("t"), [1, 2, 4]);
+
+        tiered.cluster.stop(1);
+        partition.write(5..6).await;
+        assert_eq!(tiered.consume("t"), [1, 2, 4, 5]);
+    });
+}
+
+#[test]
 fn pause_after_a_large_backup_does_not_hold_back_another_partition() {
     run(1, &["remote.storage.backup.topics=t,_schemas"], async |tiered| {
         let large = tiered

@@ -47,7 +47,7 @@ impl Cluster {
         request: impl Fn(i16) -> R,
         code: fn(&R::Response) -> i16,
     ) -> Outcome<R::Response> {
-        retry(Some(self.retry_limit()), async || {
+        retry_with_failover(self.retry_limit(), async || {
             let coordinator = self.coordinator(kind, id).await?;
             let response = self.call(coordinator, &request).await.and_then(|response| {
                 self.check_coordinator(format_args!("{} {id:?}", kind.name()), code(&response))?;

@@ -82,6 +82,15 @@ pub enum InitialState {
 }
 
 impl Members {
+    /// Whether a working cluster still waits for the first start of this member.
+    pub async fn has_never_met(&self, peer_url: &str) -> bool {
+        let lists = join_all(self.0.iter().map(|(_, connector)| connector.members())).await;
+        let own: Vec<_> =
+            lists.iter().flatten().flatten().filter(|member| member.peer_urls() == [peer_url]).collect();
+        !own.is_empty()
+            && own.iter().all(|member| member.client_urls().is_empty() && !member.name().is_empty())
+    }
+
     /// Prepares the cluster for a member without data. If that member ran before, it is removed and added again: under its old id it could
     /// contradict its earlier votes. `has_started`: it has a log without entries of a leader, which is discarded if the cluster exists.
     pub async fn admit(&self, peer_url: &str, has_started: bool) -> Result<InitialState, MetadataError> {

@@ -202,7 +202,8 @@ impl Registrar {
 
         let now = self.options.clock.now_ms();
         let has_lost = expected.is_some();
-        let mut value = ClusterValue::new(expected.unwrap_or_else(|| encode_uuid(random::uuid())), now);
+        let id = expected.or_else(|| self.options.new_cluster_id.clone());
+        let mut value = ClusterValue::new(id.unwrap_or_else(|| encode_uuid(random::uuid())), now);
         if has_lost {
             // Brokers then keep their copies of the lost metadata.
             value.begin_generation(self.last_run.restore_generation, now);

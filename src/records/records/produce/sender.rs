@@ -67,7 +67,7 @@ impl Sender {
             .map(|(partition, batch)| (partition, self.encode(partition, batch)))
             .collect();
         let (mut refused, mut is_first) = (Ok(()), true);
-        let sent = retry(Some(self.cluster.timeout), async || {
+        let sent = retry_with_failover(self.cluster.timeout, async || {
             if !std::mem::take(&mut is_first)
                 && let Ok(topic) = self.cluster.topic(&self.name).await
             {

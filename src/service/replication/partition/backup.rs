@@ -58,6 +58,10 @@ impl Partition {
         };
 
         let Some(backup) = backup.filter(|backup| backup.end() > log_end) else { return Ok(()) };
+        // What is left of a log may have records that were never committed, and transactions whose ends are lost.
+        if log_end >= restore.end && log_end > Offset::ZERO {
+            self.set_aside_before_role(&start).await?;
+        }
         self.append_before_role(&backup, &start).await.map_err(|error| match error {
             AppendError::Unusable(unusable) => unusable,
             other => Unusable::Io(Arc::new(io::Error::other(other.to_string()))),
@@ -76,6 +80,11 @@ impl Partition {
 
     fn is_starting(&self, start: &Weak<RoleTransition>) -> bool {
         self.starting().is_some_and(|present| Arc::as_ptr(&present) == start.as_ptr())
+    }
+
+    fn set_aside_before_role(&self, start: &Weak<RoleTransition>) -> MaybeFuture<Result<(), Unusable>> {
+        let _role = self.assigned.read();
+        if self.is_starting(start) { self.log.set_aside(Offset::ZERO) } else { MaybeFuture::Ready(Ok(())) }
     }
 
     /// The log queues the batches under the lock of the role (rule L11).

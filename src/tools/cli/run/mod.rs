@@ -205,7 +205,7 @@ impl BrokerArgs {
     fn print_ready_line(&self) {
         if let Some(line) = &self.ready_line {
             // A closed stdout is not an error.
-            let _ = output::line(line);
+            let _ = output::text(&Screen::lines(line));
         }
     }
 }

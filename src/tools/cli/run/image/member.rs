@@ -11,6 +11,8 @@ use super::quorum::{Address, Quorum};
 use crate::cli::meta::join::{Member, initial_cluster_state};
 use crate::cli::prelude::*;
 use crate::cli::signals::listen_for;
+use crate::metadata::etcd::member_data::MemberData;
+use crate::metadata::etcd::members::Members;
 use crate::net;
 use crate::sys::child::Child;
 
@@ -43,6 +45,7 @@ impl Etcd {
         };
         let for_clients = listen_url(&plan.listener).await?;
         let for_peers = listen_url(&plan.listener.for_peers()).await?;
+        check_same_cluster(quorum, &member).await?;
         let state = initial_cluster_state(&member, &quorum.client(), ADMITTED_WITHIN).await?;
 
         let mut command = command();
@@ -93,11 +96,27 @@ impl Etcd {
     fn check_running(&mut self) -> Outcome {
         match self.process.ended()? {
             Some(how) => {
-                Err(Error::failure(format!("etcd has ended with {how}")).help("its last lines are above"))
+                Err(Error::failure(format!("etcd has ended with {how}")).help("if it has printed no error, it was stopped or is no longer a member: a new volume joins again"))
             }
             None => Ok(()),
         }
     }
+}
+
+/// Clusters that are founded with the same settings have the same ids. So etcd itself would mix the data of an earlier one into a new one.
+async fn check_same_cluster(quorum: &Quorum, member: &Member<'_>) -> Outcome {
+    let etcd = quorum.client();
+    let members = Members::new(&etcd.connection()).map_err(|error| etcd.error(&error))?;
+    if MemberData::of(member.data) != MemberData::Used || !members.has_never_met(member.peer_url).await {
+        return Ok(());
+    }
+
+    Err(Error::new(
+        ErrorKind::InvalidConfig,
+        "this volume belongs to an earlier cluster: the other voters have founded a new one",
+    )
+    .at(member.data.display())
+    .help("give the other voters their earlier volumes; or give this one a new volume, without its records"))
 }
 
 /// etcd would take `ETCD_*` of another service for its settings, and send its traffic to a proxy.

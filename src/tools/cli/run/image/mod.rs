@@ -8,13 +8,14 @@ mod quorum;
 #[cfg(test)]
 mod tests;
 
+use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ketcd_base::warn;
 
 use self::member::Etcd;
-use self::plan::{Container, Plan};
+use self::plan::{Container, MemberPlan, Plan};
 use self::quorum::Quorum;
 use super::{BrokerArgs, WebUi, load, run};
 use crate::cli::config::refuse;
@@ -27,6 +28,7 @@ use crate::embedded_etcd;
 use crate::node::Node;
 use crate::sys::files::read::exists;
 
+const FLAG: &str = "--kafka-image";
 const ENDPOINTS_VARIABLE: &str = "KETCD_ETCD_ENDPOINTS";
 /// How often a container says that it waits for etcd.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
@@ -38,6 +40,9 @@ pub async fn start(mut options: LoadOptions, args: &BrokerArgs, web_ui: WebUi) -
     options.env.retain(|name, value| name != ENDPOINTS_VARIABLE || !value.is_empty());
     let container = inspect(&options)?;
     let plan = container.plan()?;
+    if container.takes_admin_port() {
+        options.flags.push(Entry::of_flag(FLAG, "admin.listen", "127.0.0.1:0".to_owned()));
+    }
 
     let config = if plan.has_broker() {
         Some(load(&with_endpoints(options, plan.endpoints()), args.log_level.clone())?.0)
@@ -46,9 +51,12 @@ pub async fn start(mut options: LoadOptions, args: &BrokerArgs, web_ui: WebUi) -
     };
 
     let mut etcd = None;
-    tokio::select! {
-        prepared = prepare_etcd(&plan, &container.settings, &mut etcd) => prepared?,
-        _ = signals.recv() => return Ok(()),
+    if let Plan::Cluster { quorum, member, .. } = &plan {
+        tokio::select! {
+            prepared = prepare_etcd(quorum, member.as_ref(), &container.settings, &mut etcd) => prepared?,
+            never = report_waiting(quorum) => match never {},
+            _ = signals.recv() => return Ok(()),
+        }
     }
 
     let stop = async || {
@@ -98,13 +106,17 @@ fn has_embedded_store(data: &Path) -> bool {
 }
 
 fn with_endpoints(mut options: LoadOptions, endpoints: Option<String>) -> LoadOptions {
-    options.flags.extend(endpoints.map(|value| Entry::of_flag("--kafka-image", "etcd.endpoints", value)));
+    options.flags.extend(endpoints.map(|value| Entry::of_flag(FLAG, "etcd.endpoints", value)));
     options
 }
 
 /// Starts the member of this container, if it has one, and waits until the quorum works.
-async fn prepare_etcd(plan: &Plan, settings: &Settings, etcd: &mut Option<Etcd>) -> Outcome {
-    let Plan::Cluster { quorum, member, .. } = plan else { return Ok(()) };
+async fn prepare_etcd(
+    quorum: &Quorum,
+    member: Option<&MemberPlan>,
+    settings: &Settings,
+    etcd: &mut Option<Etcd>,
+) -> Outcome {
     if let Some(member) = member {
         let data = data_directory(settings).join("etcd");
         *etcd = Some(Etcd::start(quorum, member, &data, settings.text("cluster.id")).await?);
@@ -119,15 +131,16 @@ async fn prepare_etcd(plan: &Plan, settings: &Settings, etcd: &mut Option<Etcd>)
 async fn until_quorum_works(quorum: &Quorum) -> Outcome {
     let etcd = quorum.client();
     let stored = etcd.stored()?;
+    // An etcd that refuses this read is running, and the broker has its login.
+    let _ =
+        retry(Some(Duration::MAX), async || stored.list("").await.map_err(|error| etcd.error(&error))).await;
+    Ok(())
+}
+
+async fn report_waiting(quorum: &Quorum) -> Infallible {
     loop {
-        let read = async || stored.list("").await.map_err(|error| etcd.error(&error));
-        match retry(Some(REPORT_INTERVAL), read).await {
-            Err(error) if error.kind == ErrorKind::Unreachable => {
-                message!("waiting for etcd at {}: {}", quorum.endpoints(), quorum.what_it_needs())
-            }
-            // An etcd that refuses this read is running, and the broker has its login.
-            _ => return Ok(()),
-        }
+        tokio::time::sleep(REPORT_INTERVAL).await;
+        message!("waiting for etcd at {}: {}", quorum.endpoints(), quorum.what_it_needs());
     }
 }
 

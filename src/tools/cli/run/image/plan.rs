@@ -92,6 +92,13 @@ impl Container {
         Ok(Plan::Cluster { quorum, member, has_broker: self.is_broker() })
     }
 
+    /// Whether a listener has the default of the admin port, which a file for Kafka knows nothing of.
+    pub fn takes_admin_port(&self) -> bool {
+        let admin = self.settings.text("admin.listen").and_then(|text| Address::parse(&text).ok());
+        !self.settings.is_set_by_user("admin.listen")
+            && admin.is_some_and(|admin| self.addresses().any(|own| own.port == admin.port))
+    }
+
     /// The settings for ZooKeeper do not list the other brokers, so there are only signs of them.
     fn without_voters(&self) -> Plan {
         let factors = ["default.replication.factor", "offsets.topic.replication.factor"];

@@ -93,7 +93,8 @@ impl Quorum {
         }
         let peers = self.list(|address| address.for_peers().to_string());
         format!(
-            "most voters must run this image with the same voters and CLUSTER_ID, and reach each other at {peers}"
+            "most voters must run this image with the same voters and CLUSTER_ID, and reach each other at {peers}. If most have lost \
+             their volumes, the cluster is lost: give all of them new ones"
         )
     }
 

@@ -78,7 +78,8 @@ impl Member {
         };
         self.committed = committed(cluster, &self.group).await?.remove(topic).unwrap_or_default();
         self.read =
-            retry(Some(cluster.timeout), async || self.offsets(cluster, topic, &partitions).await).await?;
+            retry_with_failover(cluster.timeout, async || self.offsets(cluster, topic, &partitions).await)
+                .await?;
         Ok(Some(self.read.clone()))
     }
 

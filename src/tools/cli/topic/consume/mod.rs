@@ -129,9 +129,14 @@ pub async fn print_records(args: ConsumeArgs) -> Outcome<u64> {
     if args.read_committed {
         cluster.isolation = Isolation::ReadCommitted;
     }
-    let topic = cluster.topic(&args.topic).await?;
     let from = if args.from_beginning { Start::Start } else { args.from };
-    let places = from.resolve_available(&mut cluster, &topic, &args.partition).await?;
+    let places = retry_with_failover(cluster.timeout, async || {
+        let topic = cluster.topic(&args.topic).await?;
+        from.resolve_available(&mut cluster, &topic, &args.partition).await
+    });
+    let places = places.await?;
+    let topic = cluster.known_topic(&args.topic)?;
+
     let mut all = topic.partitions.iter().map(|partition| partition.partition_index);
     let leaderless = all.find(|index| args.partition.is_empty() && !places.contains_key(index));
     let ends = places.iter().map(|(partition, place)| (*partition, place.end)).collect();
@@ -221,7 +226,7 @@ impl Consumer {
 
     /// Prints what the leaders return. A broker that restarts is back soon; the offsets are kept in this process.
     async fn print(&mut self, cluster: &mut Cluster) -> Outcome {
-        retry(Some(cluster.timeout), async || {
+        retry_with_failover(cluster.timeout, async || {
             let began = Clock::system().elapsed();
             let read = self.reader.print_round(cluster).await;
             match &read {
