@@ -122,3 +122,18 @@ fn deletion_of_a_name_with_a_dot_leaves_similar_topics() {
     of_ketcd(&broker, "kafka-topics --delete --topic a.b");
     assert_eq!(of_ketcd(&broker, "kafka-topics --list").lines, ["a-b"]);
 }
+
+#[test]
+fn console_consumer_takes_its_group_and_its_start_from_its_file() {
+    let broker = Broker::start_ephemeral(&[]);
+    of_ketcd(&broker, "kafka-console-producer --topic t");
+    let folder = harness::directory();
+    let file = folder.path().join("consumer.properties");
+    std::fs::write(&file, "group.id=g\nauto.offset.reset=earliest").unwrap();
+
+    let line =
+        format!("kafka-console-consumer --topic t --max-messages 1 --consumer.config {}", file.display());
+    for record in INPUT.lines() {
+        assert_eq!(of_ketcd(&broker, &line).lines, [record]);
+    }
+}

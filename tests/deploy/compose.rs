@@ -140,6 +140,7 @@ fn server_starts_with_overrides_and_health_checks_need_no_advertised_address() {
         "kafka-topics --bootstrap-server localhost:9092 --describe | grep 'PartitionCount: 5'",
         "kafka-cluster.sh cluster-id --bootstrap-server localhost:9092 | grep -x \"Cluster ID: $CLUSTER_ID\"",
         "kafka-broker-api-versions --bootstrap-server localhost:9092",
+        "kafka-configs --bootstrap-server localhost:9092 --alter --entity-type users --entity-name a --add-config 'SCRAM-SHA-256=[password=b]'",
         "! cub kafka-ready -b localhost:9092 2 0",
         "kafka-topics --bootstrap-server localhost:9092 --describe --under-replicated-partitions 2>&1 | grep 'ketcd cluster health'",
     ] {

@@ -11,7 +11,7 @@ use crate::client::with_port;
 
 pub const VARIABLE: &str = "KETCD_BROKERS";
 /// The second is librdkafka's older name.
-pub(super) const KEYS: &[&str] = &["bootstrap.servers", "metadata.broker.list"];
+const KEYS: &[&str] = &["bootstrap.servers", "metadata.broker.list"];
 
 /// A later source wins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,8 +40,9 @@ impl Bootstrap {
         Self { list: addresses.collect::<Vec<_>>().join(","), source }
     }
 
+    /// An empty value counts: it is left of a template, and does not mean this machine.
     pub(super) fn of_settings(settings: &Settings, source: Source) -> Option<Self> {
-        Some(Self::of_kafka(settings.get(KEYS)?, source))
+        Some(Self::of_kafka(KEYS.iter().find_map(|key| settings.values.get(*key))?, source))
     }
 
     pub fn addresses(&self) -> Outcome<Vec<String>> {

@@ -38,6 +38,11 @@ impl ClientSecurityArgs {
         Ok(of_options.or(of_file))
     }
 
+    /// A setting of the file that does not concern the connection.
+    pub fn other_setting(&self, key: &str) -> Outcome<Option<String>> {
+        Ok(self.file()?.get(&[key]).map(str::to_owned))
+    }
+
     /// Reads the settings and the certificates.
     pub fn load(&self) -> Outcome<ClientSecurity> {
         let mut settings = self.file()?;

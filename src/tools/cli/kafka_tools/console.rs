@@ -84,12 +84,16 @@ pub async fn produce(args: ProducerArgs) -> Outcome {
 pub async fn consume(args: ConsumerArgs) -> Outcome {
     let separator = key_separator(&args.formatter_property, "print.key")
         .map_err(|error| error.help("see ketcd topic consume --help"))?;
+    let options = args.server.options();
+    let of_file = |key| options.security.other_setting(key);
     let own = ConsumeArgs {
-        from_beginning: args.from_beginning,
-        group: args.group,
+        from_beginning: args.from_beginning
+            || of_file("auto.offset.reset")?.is_some_and(|reset| reset == "earliest"),
+        read_committed: of_file("isolation.level")?.is_some_and(|level| level == "read_committed"),
+        group: args.group.or(of_file("group.id")?),
         count: args.max_messages,
         idle_timeout: args.timeout_ms.map(Duration::from_millis),
-        ..ConsumeArgs::new(args.topic, Pattern::of_console_consumer(separator), args.server.options())
+        ..ConsumeArgs::new(args.topic, Pattern::of_console_consumer(separator), options.clone())
     };
 
     let mut cluster = connect_patiently(&own.connect).await?;

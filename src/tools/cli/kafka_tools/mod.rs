@@ -10,13 +10,18 @@ mod topic_description;
 mod topics;
 
 use std::ffi::OsString;
+use std::time::Duration;
 
 use clap::error::{ContextKind, ErrorKind as UsageError};
 use clap::{FromArgMatches as _, Subcommand as _};
 
 use super::exit::{self, Exit};
 use super::prelude::*;
+use super::signals::StopSignals;
 use crate::records::runtime::block_on;
+
+/// The time after a signal in which a consumer commits and leaves its group.
+const LEAVES_GROUP_WITHIN: Duration = Duration::from_secs(1);
 
 commands! {
     /// The tools, by the names of their scripts.
@@ -47,13 +52,27 @@ commands! {
 
 /// The first argument is the name of the tool.
 pub fn main(arguments: &[OsString]) -> Exit {
-    let ended = parse(arguments).and_then(|tool| tool.map_or(Ok(()), |tool| block_on(tool.run())));
+    let ended = parse(arguments)
+        .and_then(|tool| tool.map_or(Ok(()), |tool| block_on(Box::pin(run_until_signal(tool)))));
     let Err(error) = ended else { return Exit::Done };
 
     if !exit::is_silent(&error) {
         print_error(&error);
     }
     if error.kind == ErrorKind::OutputClosed { Exit::Done } else { Exit::Failure }
+}
+
+/// As process 1 of a container, a tool would ignore the signals that it has no handler for.
+async fn run_until_signal(tool: Tool) -> Outcome {
+    let mut signals = StopSignals::new()?;
+    let mut running = tool.run();
+    tokio::select! {
+        ended = &mut running => ended,
+        _ = signals.recv() => {
+            let ended = tokio::time::timeout(LEAVES_GROUP_WITHIN, running).await;
+            ended.unwrap_or_else(|_| Err(Error::reported(ErrorKind::Failed)))
+        }
+    }
 }
 
 /// `None` after `--help` and `--version`.

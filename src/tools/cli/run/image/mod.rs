@@ -12,8 +12,6 @@ use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use ketcd_base::warn;
-
 use self::member::Etcd;
 use self::plan::{Container, MemberPlan, Plan};
 use self::quorum::Quorum;
@@ -167,7 +165,6 @@ async fn serve(
 
     let ready = |node: &Node| {
         if let Plan::Single { warning: Some(warning) } = plan {
-            warn!("{warning}");
             node.broker().cx.health.set_warning(WarningKind::SeparateCluster, Some((1, warning.clone())));
         }
         args.announce(node);
