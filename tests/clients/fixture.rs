@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
+use harness::process::complaints;
 use harness::{Broker, Wait, skip};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -189,12 +190,4 @@ impl Drop for Clients {
             }
         }
     }
-}
-
-/// The first warnings and errors of a log, and its last lines: CI shows only a part of a long message.
-pub fn complaints(log: &str) -> String {
-    let lines: Vec<&str> = log.lines().collect();
-    let is_bad = |line: &&&str| line.split_whitespace().take(3).any(|word| matches!(word, "WARN" | "ERROR"));
-    let last = &lines[lines.len().saturating_sub(10)..];
-    lines.iter().filter(is_bad).take(20).chain(last).fold(String::new(), |text, line| text + line + "\n")
 }

@@ -1,9 +1,9 @@
 //! MirrorMaker 2 copies a topic and the offsets of its groups from Apache Kafka to ketcd, and back, while `python/mirroring.py` moves the
 //! clients. It runs with the properties file of docs/migration.md.
 
+use harness::connect::Worker;
 use harness::{Broker, Weight, directory, skip};
 
-use crate::clients::connect::Worker;
 use crate::clients::family::{missing_kafka_or_python, python};
 
 /// Both systems keep access rules, and new members of a group do not wait for others.

@@ -22,6 +22,7 @@ mod meta_copy;
 mod nodes;
 mod outage;
 mod outage_start;
+mod passwords;
 mod pods;
 mod power;
 mod rollback;

@@ -39,7 +39,7 @@ impl BrokerConn {
     /// Errors: [`ClientError::Login`] if the broker refuses the user, else see [`ClientError`].
     pub async fn log_in(&mut self, security: &ClientSecurity) -> Result<(), ClientError> {
         let Some(credentials) = security.credentials() else { return Ok(()) };
-        self.log_in_with(credentials).await
+        self.log_in_with(&credentials).await
     }
 
     /// The time until the connection has to re-authenticate; `None` means never.

@@ -179,6 +179,8 @@ enumeration! {
         CertificateExpires => "certificate_expires",
         /// Certificate files have changed and cannot be used, so the old certificates stay.
         CertificateNotReloaded => "certificate_not_reloaded",
+        /// The passwords of `scram.initial.users` cannot be read again or written, so the old ones stay.
+        PasswordsNotReloaded => "passwords_not_reloaded",
         /// The store works, but not all brokers have it, or a setting for it has no effect.
         RemoteStorageSetup => "remote_storage_setup",
         /// A topic is too large for the backup in the bucket.

@@ -183,6 +183,11 @@ impl Config {
         by_reason
     }
 
+    /// Returns the configuration that a start would get now. Reads files.
+    pub fn load_again(&self) -> Result<Self, ConfigErrors> {
+        load(&self.options)
+    }
+
     /// Returns `etcd.password` as its source has it now, for example a file that was replaced since the start. Reads files.
     pub fn etcd_password_now(&self) -> Option<String> {
         inspect(&self.options).0.text("etcd.password")

@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
+use arc_swap::ArcSwapOption;
 use rustls::ClientConfig;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -25,13 +26,16 @@ pub struct ClientSettings {
 #[derive(Debug, Default)]
 pub struct ClientSecurity {
     tls: Option<Tls<ClientConfig>>,
-    credentials: Option<Credentials>,
+    credentials: ArcSwapOption<Credentials>,
 }
 
 impl ClientSecurity {
     /// Reads the files.
     pub fn load(keys: ClientSettings) -> Result<Self, TlsError> {
-        Ok(Self { tls: keys.tls.map(Tls::load).transpose()?, credentials: keys.credentials })
+        Ok(Self {
+            tls: keys.tls.map(Tls::load).transpose()?,
+            credentials: ArcSwapOption::from_pointee(keys.credentials),
+        })
     }
 
     /// Whether connections are encrypted.
@@ -40,8 +44,13 @@ impl ClientSecurity {
     }
 
     /// The user to authenticate as, if the brokers require SASL.
-    pub const fn credentials(&self) -> Option<&Credentials> {
-        self.credentials.as_ref()
+    pub fn credentials(&self) -> Option<Arc<Credentials>> {
+        self.credentials.load_full()
+    }
+
+    /// Replaces the credentials of new connections.
+    pub fn set_credentials(&self, credentials: Credentials) {
+        self.credentials.store(Some(Arc::new(credentials)));
     }
 
     /// The certificates, if connections are encrypted.

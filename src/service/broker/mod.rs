@@ -76,7 +76,7 @@ use crate::types::{BrokerId, task};
 pub struct Broker {
     pub cx: Arc<BrokerContext>,
     pub peers: Arc<Peers>,
-    pub auth: Auth,
+    pub auth: Arc<Auth>,
     pub fetches: Arc<Fetches>,
     pub strays: Arc<StrayLogs>,
     pub tiering: Arc<Tiering>,
@@ -117,7 +117,7 @@ impl Broker {
                 share_groups.clone(),
             );
             Self {
-                auth: Auth::new(cx.clone()),
+                auth: Arc::new(Auth::new(cx.clone())),
                 fetches: Fetches::new(cx.clone()),
                 transactions: Transactions::new(cx.clone(), peers.clone(), coordinators.clone()),
                 reports: Reports::new(

@@ -7,6 +7,7 @@ mod health;
 mod last_error;
 mod metrics;
 mod options;
+mod passwords;
 mod resources;
 pub mod security;
 mod token_keys;
@@ -118,18 +119,14 @@ impl Node {
             broker.cx.wait_until_applied(broker.image().revision, FIRST_RECONCILE).await?;
             // The tasks start only now, because most begin by scanning all topics, which clients need not wait for.
             start_tasks(&broker, &tasks, &stop);
-            broker.auth.create_initial_users().await?;
+            broker.auth.set_initial_users().await?;
             if !initial_topics::create(&broker.admin).await {
                 task::spawn_tracked(
                     &tasks,
                     initial_topics::keep_trying(Arc::clone(&broker.admin), stop.clone()),
                 );
             }
-            task::spawn_tracked(
-                &tasks,
-                certificates::follow(Arc::clone(&security), Arc::clone(&broker.cx), stop.clone()),
-            );
-            task::spawn_tracked(&tasks, security.tokens.clone().follow(Arc::clone(&broker.cx), stop.clone()));
+            follow_secrets(&broker, &security, &tasks, &stop);
             warn_of_strays(&broker);
             wait_for_controller(&broker.cx).await;
             let bound = bound.with_connection_limits(broker.auth.connection_limits.subscribe());
@@ -260,6 +257,15 @@ impl Drop for LogDirsGuard {
             log_dirs.close_unused();
         }
     }
+}
+
+/// Starts the tasks that read certificates, the keys for tokens, and passwords again.
+fn follow_secrets(broker: &Broker, security: &Arc<Security>, tasks: &TaskTracker, stop: &CancellationToken) {
+    let cx = || Arc::clone(&broker.cx);
+    let to_brokers = Arc::clone(&security.to_brokers);
+    task::spawn_tracked(tasks, certificates::follow(Arc::clone(security), cx(), stop.clone()));
+    task::spawn_tracked(tasks, security.tokens.clone().follow(cx(), stop.clone()));
+    task::spawn_tracked(tasks, passwords::follow(cx(), Arc::clone(&broker.auth), to_brokers, stop.clone()));
 }
 
 /// Starts what runs until the broker stops.

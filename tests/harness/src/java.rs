@@ -14,6 +14,8 @@ pub enum Java {
     NewestClient,
     /// `kafka.sh`: Apache Kafka's broker, its tools and Kafka Connect.
     Kafka,
+    /// `applications.sh`: Flink with its connector for Kafka.
+    Flink,
 }
 
 impl Java {
@@ -22,6 +24,7 @@ impl Java {
             Self::Client => "java",
             Self::NewestClient => "java-4.4",
             Self::Kafka => "kafka",
+            Self::Flink => "flink",
         })
     }
 

@@ -252,6 +252,14 @@ fn fields_after_name(stat: &str) -> impl Iterator<Item = &str> {
     stat.rsplit_once(')').map_or("", |(_, rest)| rest).split_whitespace()
 }
 
+/// The first warnings and errors of a log, and its last lines: CI shows only a part of a long message.
+pub fn complaints(log: &str) -> String {
+    let lines: Vec<&str> = log.lines().collect();
+    let is_bad = |line: &&&str| line.split_whitespace().take(3).any(|word| matches!(word, "WARN" | "ERROR"));
+    let last = &lines[lines.len().saturating_sub(10)..];
+    lines.iter().filter(is_bad).take(20).chain(last).fold(String::new(), |text, line| text + line + "\n")
+}
+
 /// The child processes that the main thread of a process started.
 pub fn children(pid: u32) -> Vec<Pid> {
     let children = std::fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).unwrap_or_default();

@@ -138,6 +138,9 @@ keys! {
         /// Users to create when the broker starts, if they do not exist: NAME=PASSWORD, separated by commas or line ends. The text can be in a
         /// file: ${file:PATH}.
         initial_users: Vec<(String, Secret)> = "scram.initial.users (password ketcd)", set_later;
+        /// Give the passwords of scram.initial.users also to users that exist: at each start, and when their files change. The broker then also
+        /// follows its own password in sasl.jaas.config.
+        updates_initial_users: bool = "scram.initial.users.update = false (boolean ketcd see=scram.initial.users)";
 
         /// Secret key that signs delegation tokens, the same on all brokers. Unset: clients cannot create tokens.
         token_secret_key: Option<Secret> = "delegation.token.secret.key (password)";

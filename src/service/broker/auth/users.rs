@@ -97,16 +97,34 @@ impl Auth {
         Ok(())
     }
 
-    /// Creates the users of `scram.initial.users` that do not exist.
-    pub async fn create_initial_users(&self) -> Result<(), ApiError> {
+    /// Applies `scram.initial.users` as it was at the start.
+    pub async fn set_initial_users(&self) -> Result<(), ApiError> {
         for (user, password) in &self.cx.broker_config().initial_users {
-            if self.cx.image().config(&ConfigEntity::User(user.clone())).is_some() {
-                continue;
-            }
-            let credentials = credentials_of(password);
-            self.alter_user(user, credentials, "scram.initial.users").await?;
+            self.set_initial_user(user, password).await?;
+        }
+        Ok(())
+    }
+
+    /// Creates a user. One that exists gets the password only with `scram.initial.users.update`.
+    pub async fn set_initial_user(&self, user: &str, password: &Secret) -> Result<(), ApiError> {
+        let exists = self.cx.image().config(&ConfigEntity::User(user.to_owned())).is_some();
+        let updates = self.cx.broker_config().updates_initial_users;
+        if exists && !(updates && has_other_password(&self.cx.image(), user, password)) {
+            return Ok(());
+        }
+
+        self.alter_user(user, credentials_of(password), "scram.initial.users").await?;
+        if exists {
+            info!(user, "changed the password of a user");
+        } else {
             info!(user, "created a user");
         }
         Ok(())
     }
+}
+
+/// Whether a credential of the user refuses this password. Costs some milliseconds.
+fn has_other_password(image: &ClusterImage, user: &str, password: &Secret) -> bool {
+    let refuses = |hash| verifier(image, hash, user).is_some_and(|stored| !stored.accepts(hash, password));
+    Hash::ALL.into_iter().any(refuses)
 }
