@@ -81,3 +81,36 @@ tests:
           - {labels: '{alertname="KetcdRemoteStorageFails"}', value: 1}
           - {labels: '{alertname="KetcdRemoteRecordsUnreadable"}', value: 1}
           - {labels: '{alertname="KetcdRemoteCopyBehind"}', value: 1}
+  - name: two healthy clusters in a namespace, one of which was scaled down
+    interval: 1m
+    input_series:
+      - {series: 'ketcd_build_info{namespace="a", job="a/one", pod="one-0"}', values: 1x60}
+      - {series: 'ketcd_build_info{namespace="a", job="a/one", pod="one-1"}', values: 1x10 stale}
+      - {series: 'ketcd_build_info{namespace="a", job="a/two", pod="two-0"}', values: 1x60}
+      - {series: 'ketcd_controller_active{namespace="a", job="a/one", pod="one-0"}', values: 1x60}
+      - {series: 'ketcd_controller_active{namespace="a", job="a/two", pod="two-0"}', values: 1x60}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 50m
+        exp_samples: []
+  - name: the controller of another cluster does not count
+    interval: 1m
+    input_series:
+      - {series: 'ketcd_controller_active{namespace="a", job="a/one", pod="one-0"}', values: 0x60}
+      - {series: 'ketcd_controller_active{namespace="a", job="a/two", pod="two-0"}', values: 1x60}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 50m
+        exp_samples:
+          - {labels: '{alertname="KetcdNoController", job="a/one"}', value: 1}
+  - name: all brokers of one cluster are gone
+    interval: 1m
+    input_series:
+      - {series: 'ketcd_build_info{namespace="a", job="a/one", pod="one-0"}', values: 1x10 stale}
+      - {series: 'ketcd_build_info{namespace="a", job="a/one", pod="one-1"}', values: 1x10 stale}
+      - {series: 'ketcd_build_info{namespace="a", job="a/two", pod="two-0"}', values: 1x60}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 50m
+        exp_samples:
+          - {labels: '{alertname="KetcdNoBrokers", job="a/one"}', value: 1}

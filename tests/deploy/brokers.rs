@@ -35,7 +35,7 @@ fn environment(objects: &[Value], container: &Value, ordinal: u64) -> BTreeMap<S
     }
     for variable in entries(&container["env"]) {
         let value = match &variable["value"] {
-            Value::String(value) => value.clone(),
+            Value::String(value) => value.replace("$$", "$"),
             _ if variable["valueFrom"]["secretKeyRef"]["key"] == "user" => "root".to_owned(),
             _ if variable["valueFrom"]["secretKeyRef"].is_object() => "secret".to_owned(),
             _ => field(variable["valueFrom"]["fieldRef"]["fieldPath"].as_str().unwrap(), ordinal),

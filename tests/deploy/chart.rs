@@ -48,7 +48,7 @@ fn inline_configuration(objects: &mut Vec<Value>) {
 }
 
 /// The objects by kind and name, without expected differences: the place of the brokers' configuration; helm creates no namespaces, keeps
-/// its claim by an annotation, and binds it with a job.
+/// its claim by an annotation, binds it with a job, and names its brokers in the first alert.
 fn comparable(mut objects: Vec<Value>) -> Vec<Value> {
     inline_configuration(&mut objects);
     objects.retain(|object| {
@@ -59,6 +59,9 @@ fn comparable(mut objects: Vec<Value>) -> Vec<Value> {
         // The default type of services.
         if object["kind"] == "Service" && object["spec"].get("type").is_none() {
             object["spec"]["type"] = "ClusterIP".into();
+        }
+        if object["kind"] == "PrometheusRule" {
+            object["spec"]["groups"][0]["rules"][0]["expr"].take();
         }
         sort_lists(object);
     }

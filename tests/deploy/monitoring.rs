@@ -8,7 +8,7 @@ use harness::etcd::Release;
 use harness::{Broker, Etcd, TIMEOUT, process, skip};
 use serde_json::Value;
 
-use crate::deploy::rendered::{entries, named, overlay, program};
+use crate::deploy::rendered::{chart, entries, example, named, overlay, program};
 
 /// Every query of the alerts and of the dashboard.
 fn queries(objects: &[Value]) -> Vec<String> {
@@ -84,11 +84,22 @@ async fn every_metric_in_alerts_and_dashboard_is_exported() {
 
 #[test]
 fn promtool_accepts_alerts_and_their_tests_pass() {
-    let (Some(promtool), Some(objects)) = (program("promtool"), overlay("monitoring")) else { return };
+    let Some(objects) = overlay("monitoring") else { return };
+    test_alerts(&objects, "tests/deploy/alerts.yaml");
+}
+
+#[test]
+fn alert_of_the_chart_fires_as_long_as_its_own_release_has_no_brokers() {
+    let Some(objects) = chart(&example("monitoring")) else { return };
+    test_alerts(&objects.unwrap(), "tests/deploy/chart-alerts.yaml");
+}
+
+fn test_alerts(objects: &[Value], tests: &str) {
+    let Some(promtool) = program("promtool") else { return };
     let folder = harness::directory();
-    let rules = named(&objects, "PrometheusRule", "ketcd")["spec"].to_string();
+    let rules = named(objects, "PrometheusRule", "ketcd")["spec"].to_string();
     std::fs::write(folder.path().join("rules.yaml"), rules).unwrap();
-    std::fs::copy("tests/deploy/alerts.yaml", folder.path().join("alerts.yaml")).unwrap();
+    std::fs::copy(tests, folder.path().join("alerts.yaml")).unwrap();
     for arguments in [["check", "rules", "rules.yaml"], ["test", "rules", "alerts.yaml"]] {
         let output = process::command(&promtool).args(arguments).current_dir(folder.path()).output().unwrap();
         let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);

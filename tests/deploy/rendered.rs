@@ -57,7 +57,12 @@ pub fn chart(values: &Path) -> Option<Result<Vec<Value>, String>> {
 
 /// The same for a copy of the chart.
 pub fn chart_in(folder: &Path, values: &Path) -> Option<Result<Vec<Value>, String>> {
-    render(&["helm", folder.to_str().unwrap(), "ketcd", "ketcd", values.to_str().unwrap()])
+    release_of(folder, "ketcd", values)
+}
+
+/// The same for a release of another name.
+pub fn release_of(folder: &Path, release: &str, values: &Path) -> Option<Result<Vec<Value>, String>> {
+    render(&["helm", folder.to_str().unwrap(), release, "ketcd", values.to_str().unwrap()])
 }
 
 /// What helm prints after an installation.

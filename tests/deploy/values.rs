@@ -5,7 +5,10 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use crate::deploy::rendered::{CHART, OVERLAYS, chart, chart_in, entries, example, named, notes, of_kind};
+use crate::deploy::brokers::brokers_of;
+use crate::deploy::rendered::{
+    CHART, OVERLAYS, chart, chart_in, entries, example, named, notes, of_kind, release_of,
+};
 
 /// Renders the chart with these values.
 fn with_values(values: &str) -> Option<Result<Vec<Value>, String>> {
@@ -33,6 +36,13 @@ fn helm_refuses_values_that_broker_would_refuse() {
         ("config: {log.segment.bytes: 3 large}", "log.segment.bytes"),
         ("tiered: {url: 's3://key:secret@bucket'}", "url"),
         ("replica: 3", "replica"),
+        ("replicas: three", "replicas"),
+        ("{replicas: '2', etcd: {type: embedded}}", "replicas"),
+        ("config: {min.insync.replicas: '0'}", "min.insync.replicas"),
+        ("config: {admin.tls: 'yes'}", "admin.tls"),
+        ("config: {listener.name.internal.ssl.client.aut: required}", "ssl.client.aut"),
+        ("fullnameOverride: My_Kafka", "fullnameOverride"),
+        ("nameOverride: a-name-that-leaves-no-room-for-listeners", "more than 41 characters"),
         (
             "listeners: [{name: a, port: 1, type: internal}, {name: a, port: 2, type: internal}]",
             "name a is taken",
@@ -264,4 +274,106 @@ fn job_restores_an_embedded_store_from_the_bucket_while_no_broker_runs() {
         ["spec"];
     assert_eq!(pod["volumes"][0]["persistentVolumeClaim"]["claimName"], "data-ketcd-0");
     assert!(pod["containers"][0]["args"].to_string().contains(r#""--data","/data/log""#));
+}
+
+#[test]
+fn quoted_numbers_and_booleans_give_the_same_objects() {
+    let values = "{enabled: 'true', replicas: '4', terminationGracePeriodSeconds: '60', spreadOverZones: 'false', \
+        backup: {enabled: 'true', keep: '3'}, monitoring: {enabled: 'true'}, networkPolicy: {enabled: 'False'}, \
+        tiered: {instanceCredentials: 'false'}, security: {tlsSecret: tls, usersSecret: users}, \
+        listeners: [{name: a, port: '9092', type: nodeport, configuration: {bootstrap: {nodePort: '31000'}}}], \
+        config: {admin.tls: 'false', etcd.insecure: 'true', num.partitions: '6', log.cleaner.min.cleanable.ratio: '0.25'}}";
+    let Some(quoted) = with_values(values) else { return };
+    assert_eq!(quoted.unwrap(), with_values(&values.replace('\'', "")).unwrap().unwrap());
+}
+
+#[test]
+fn brokers_get_the_keys_and_the_host_names_of_an_internal_listener() {
+    let values = "{security: {tlsSecret: tls, usersSecret: users}, config: {etcd.insecure: true, super.users: 'User:own', \
+        listener.name.a.scram-sha-512.sasl.jaas.config: 'ScramLoginModule required username=own password=word;'}, \
+        listeners: [{name: a, port: 9092, type: internal, configuration: {advertisedHostTemplate: '{pod}.corp.example'}}]}";
+    let Some(objects) = with_values(values) else { return };
+    let brokers = brokers_of("the chart", &objects.unwrap());
+    assert_eq!(brokers[1].between_brokers.credentials.as_ref().unwrap().user, "own");
+    assert_eq!(brokers[1].advertised_listeners[0].host, "ketcd-1.corp.example");
+}
+
+#[test]
+fn notes_warn_of_values_without_effect() {
+    let folder = harness::directory();
+    let file = folder.path().join("values.yaml");
+    for (values, unused) in [
+        ("global: {imageRegistry: example.com}", "global.imageRegistry"),
+        ("etcd: {endpoints: ['http://etcd:2379']}", "etcd.endpoints"),
+        ("etcd: {type: external, endpoints: ['http://etcd:2379'], storage: 1Gi}", "etcd.storage"),
+        ("security: {usersSecret: users}", "security.usersSecret"),
+        ("tiered: {region: west}", "tiered.region"),
+        ("backup: {keep: 3}", "backup.keep"),
+        ("monitoring: {labels: {release: prom}}", "monitoring.labels"),
+        ("networkPolicy: {monitoringNamespace: prom}", "networkPolicy.monitoringNamespace"),
+        ("{spreadOverZones: true, topologySpreadConstraints: [{topologyKey: row}]}", "spreadOverZones"),
+        ("{config: {log.level: warn}, extraEnv: [{name: KETCD_LOG_LEVEL, value: info}]}", "config.log.level"),
+        ("config: {log.dir: /data/other}", "config.log.dir"),
+        ("config: {ssl.client.auth: required}", "config.ssl.client.auth"),
+        ("config: {listener.name.typo.ssl.client.auth: required}", "typo.ssl.client.auth"),
+        ("config: {listener.name.internal.ssl.client.auth: required}", "internal.ssl.client.auth"),
+        ("config: {listener.name.internal.max.connections: 5}", "internal.max.connections"),
+    ] {
+        std::fs::write(&file, values).unwrap();
+        let Some(notes) = notes(&file) else { return };
+        assert!(notes.contains(&format!("{unused} has no effect")), "{values}: {notes}");
+        assert_eq!(notes.matches("has no effect").count(), 1, "{values}: {notes}");
+    }
+}
+
+#[test]
+fn notes_of_the_examples_name_a_missing_login_for_etcd_and_no_value_without_effect() {
+    for name in OVERLAYS {
+        let Some(notes) = notes(&example(name)) else { return };
+        let has_members = !["dev", "production"].contains(&name);
+        assert_eq!(notes.contains("without the Secret ketcd-etcd-login"), has_members, "{name}: {notes}");
+        assert!(!notes.contains("has no effect"), "{name}: {notes}");
+    }
+}
+
+/// Values with which every template gives an object.
+const ALL_OBJECTS: &str = "backup: {enabled: true}, monitoring: {enabled: true}, networkPolicy: {enabled: true}, \
+    tiered: {url: 's3://b'}, resourceFiles: {a.yaml: ''}, security: {tlsSecret: tls, usersSecret: users}, config: {etcd.insecure: true}, \
+    listeners: [{name: a, port: 9092, type: internal}, {name: b, port: 9094, type: gateway, configuration: {bootstrap: \
+    {host: b.example.com}, advertisedHostTemplate: 'b{ordinal}.example.com', gateway: {className: traefik}}}]";
+
+/// The objects of a release of another chart, which depends on this one.
+fn as_dependency(release: &str, values: &str) -> Option<Vec<Value>> {
+    let parent = harness::directory();
+    let file = parent.path().join("values.yaml");
+    let description =
+        "{apiVersion: v2, name: shop, version: 1.0.0, dependencies: [{name: ketcd, version: '*'}]}";
+    std::fs::write(parent.path().join("Chart.yaml"), description).unwrap();
+    std::fs::write(&file, format!("ketcd: {{{values}, {ALL_OBJECTS}}}")).unwrap();
+    std::fs::create_dir(parent.path().join("charts")).unwrap();
+    harness::copy_directory(CHART.as_ref(), &parent.path().join("charts/ketcd"));
+
+    Some(release_of(parent.path(), release, &file)?.unwrap())
+}
+
+#[test]
+fn overridden_name_gives_the_objects_of_a_release_of_that_name() {
+    let Some(expected) = as_dependency("shop-kafka", "enabled: true") else { return };
+    named(&expected, "StatefulSet", "shop-kafka");
+
+    for (release, values) in [
+        ("shop", "nameOverride: kafka"),
+        ("shop-kafka", "nameOverride: kafka"),
+        ("other", "nameOverride: queue, fullnameOverride: shop-kafka"),
+    ] {
+        assert_eq!(as_dependency(release, values).unwrap(), expected, "{release}: {values}");
+    }
+}
+
+#[test]
+fn disabled_chart_gives_no_objects() {
+    for values in ["enabled: false", "enabled: 'false'"] {
+        let Some(objects) = as_dependency("shop", values) else { return };
+        assert!(objects.is_empty(), "{values}: {objects:?}");
+    }
 }

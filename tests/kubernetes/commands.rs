@@ -31,6 +31,14 @@ pub fn script(name: &str, arguments: &[&str]) -> String {
     run(path.to_str().unwrap(), arguments)
 }
 
+/// The first block of commands for Kubernetes in a document that contains `part`.
+pub fn documented(page: &str, part: &str) -> String {
+    let text = std::fs::read_to_string(page).unwrap();
+    let mut blocks =
+        text.split("```sh kubernetes\n").skip(1).filter_map(|rest| Some(rest.split_once("```")?.0));
+    blocks.find(|block| block.contains(part)).unwrap_or_else(|| panic!("{page} has no {part}")).to_owned()
+}
+
 /// Runs kubectl for one namespace.
 pub fn kubectl(namespace: &str, arguments: &[&str]) -> String {
     run("kubectl", &[&["--namespace", namespace], arguments].concat())

@@ -7,7 +7,7 @@ use harness::load::{Load, TOPIC, Target as _, Workload};
 use harness::{client, directory};
 
 use crate::kubernetes::cluster::{Cluster, create_login};
-use crate::kubernetes::commands::{LIMIT, print_time, run};
+use crate::kubernetes::commands::{LIMIT, documented, print_time, run};
 
 pub const UPGRADE: &str = "upgrade ketcd deploy/helm/ketcd --reuse-values";
 
@@ -84,5 +84,22 @@ async fn five_brokers_without_zones_place_no_two_replicas_on_one_node() {
         let used: BTreeSet<_> = known.replicas.iter().map(|id| &nodes[*id as usize]).collect();
         assert_eq!(used.len(), 3, "{:?} on {nodes:?}", known.replicas);
     }
+    cluster.delete();
+}
+
+#[test]
+fn documented_installation_gives_etcd_a_login_and_has_room_for_a_release_with_another_name() {
+    let cluster = Cluster { namespace: "documented".to_owned(), brokers: 3 };
+    let commands = documented("docs/kubernetes.md", "helm install");
+    let commands = commands.replace(" kafka", " documented").replace("registry.example.com/", "");
+    let notes = run("sh", &["-ec", &commands]);
+    assert!(!notes.contains("WARNING"), "{notes}");
+    cluster.until_rolled_out();
+    let status = cluster.kubectl("exec ketcd-etcd-0 -- etcdctl auth status");
+    assert!(status.contains("Authentication Status: true"), "{status}");
+
+    helm(&cluster, "install shop deploy/helm/ketcd --wait --set-string nameOverride=queue,replicas=1");
+    cluster.until_health("shop-queue-0", "  healthy  1 broker");
+    cluster.until_health("ketcd-0", "  healthy  3 brokers");
     cluster.delete();
 }

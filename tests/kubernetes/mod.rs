@@ -13,6 +13,7 @@ mod helm;
 mod kustomize;
 mod outside;
 mod overlays;
+mod passwords;
 mod readme;
 mod safeguards;
 mod scaling;

@@ -9,5 +9,7 @@ images=$(mktemp -d)
 trap 'rm -rf "$images"; [ -n "${KEEP:-}" ] || $cluster/down.sh' EXIT
 $cluster/images.sh "${KETCD_TEST_PROGRAM:-$target/release/ketcd}" "$images"
 $cluster/up.sh "$images"/*.tar
+# A filter for this module would add to those among the arguments, so the other modules are skipped.
+mapfile -t others < <(sed -n '/^mod kubernetes;/d; s/^mod \(.*\);/--skip=\1::/p' tests/manual.rs)
 # One after the other: three nodes share this machine.
-$cluster/in.sh cargo test --locked --test manual -- --nocapture --test-threads=1 --skip instructions:: --skip upgrades:: "$@"
+$cluster/in.sh cargo test --locked --test manual -- --nocapture --test-threads=1 "${others[@]}" "$@"

@@ -1,4 +1,13 @@
-# Three brokers and an etcd of three members for them. examples/ has other set-ups.
+# Three brokers and an etcd of three members for them. examples/ has other set-ups. Numbers and booleans may be quoted, except in the
+# values that are copied into objects of Kubernetes, such as podSecurityContext.
+
+# false: no objects. For the `condition` of a chart that depends on this one.
+enabled: true
+
+# NAME, with which the names of all objects begin, is fullnameOverride, or RELEASE-nameOverride, or the name of the release.
+# Do not change it later: another name is another cluster, with empty claims.
+nameOverride: ""
+fullnameOverride: ""
 
 image:
   repository: ketcd
@@ -49,9 +58,10 @@ annotations: {}
 # Any key of `ketcd config list`, by Kafka's name. A change restarts the brokers one by one.
 config: {}
 #  log.retention.hours: 48
+#  listener.name.external.ssl.client.auth: required
 
 # Topics, users, ACLs and quotas: the texts of files as for `ketcd apply`, by their names. The controller applies them when they
-# change; no broker restarts. Passwords are in the secret RELEASE-passwords, as USER.password. See examples/resources.yaml.
+# change; no broker restarts. Passwords are in the secret NAME-passwords, as USER.password. See examples/resources.yaml.
 resourceFiles: {}
 
 # As in Strimzi. The first one is also for the brokers among themselves. Types:
@@ -64,6 +74,9 @@ listeners:
   - name: internal
     port: 9092
     type: internal
+#    configuration:
+#      # Where clients need the full name.
+#      advertisedHostTemplate: "{pod}.{service}.{namespace}.svc.cluster.local"
 #  - name: external
 #    port: 9094
 #    type: nodeport
@@ -102,7 +115,7 @@ listeners:
 etcd:
   # bundled: three members of this chart. external: those at `endpoints`, never the control plane's.
   # embedded: inside of the only broker, for development.
-  # A bundled one requires authentication if the Secret RELEASE-etcd-login exists: see docs/kubernetes.md.
+  # A bundled one requires authentication if the Secret NAME-etcd-login exists: see docs/kubernetes.md.
   type: bundled
   endpoints: []
   # A secret with ca.crt, tls.crt and tls.key for external endpoints.

@@ -1,4 +1,5 @@
-# Alerts of Prometheus. Chart and overlay both use this file.
+# Alerts of Prometheus. Chart and overlay both use this file. The label `job`, which is named after the PodMonitor, tells the clusters of a
+# namespace apart.
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
@@ -10,8 +11,17 @@ spec:
   groups:
     - name: ketcd
       rules:
+        # Without pods there are no targets, so no other alert fires. The chart replaces the expression.
+        - alert: KetcdNoBrokers
+          expr: group by (namespace, job) (last_over_time(ketcd_build_info[1d])) unless on (namespace, job) ketcd_build_info
+          for: 3m
+          labels:
+            severity: critical
+          annotations:
+            summary: "No broker of {{ $labels.job }} reports metrics"
+            description: "`kubectl describe` of the StatefulSet and of its pods shows why none runs."
         - alert: KetcdPartitionsOffline
-          expr: max by (namespace) (ketcd_controller_offline_partitions) > 0
+          expr: max by (namespace, job) (ketcd_controller_offline_partitions) > 0
           for: 1m
           labels:
             severity: critical
@@ -19,28 +29,28 @@ spec:
             summary: "{{ $value }} partitions have no leader: they can be neither written nor read"
             description: "`ketcd cluster health` names them, `ketcd why TOPIC-PARTITION` says what it waits for."
         - alert: KetcdTooFewInSync
-          expr: sum by (namespace) (ketcd_replication_under_min_isr_partitions) > 0
+          expr: sum by (namespace, job) (ketcd_replication_under_min_isr_partitions) > 0
           for: 1m
           labels:
             severity: critical
           annotations:
             summary: "{{ $value }} partitions have fewer in-sync replicas than min.insync.replicas: writes with acks=all are refused"
         - alert: KetcdUnderReplicated
-          expr: sum by (namespace) (ketcd_replication_under_replicated_partitions) > 0
+          expr: sum by (namespace, job) (ketcd_replication_under_replicated_partitions) > 0
           for: 10m
           labels:
             severity: warning
           annotations:
             summary: "{{ $value }} partitions have replicas that are not in sync"
         - alert: KetcdNoController
-          expr: sum by (namespace) (ketcd_controller_active) != 1
+          expr: sum by (namespace, job) (ketcd_controller_active) != 1
           for: 2m
           labels:
             severity: critical
           annotations:
             summary: "{{ $value }} brokers are the controller, there should be one"
         - alert: KetcdBrokerAway
-          expr: max by (namespace) (ketcd_controller_fenced_brokers) > 0
+          expr: max by (namespace, job) (ketcd_controller_fenced_brokers) > 0
           for: 5m
           labels:
             severity: warning
@@ -62,7 +72,7 @@ spec:
             summary: "etcd has not responded to {{ $labels.pod }} for {{ $value | humanizeDuration }}"
             description: "Clients are served, but nobody can be elected and no topic can be changed."
         - alert: KetcdEtcdMemberWeak
-          expr: max by (namespace) (ketcd_problems{kind="etcd_members"}) > 0
+          expr: max by (namespace, job) (ketcd_problems{kind="etcd_members"}) > 0
           for: 5m
           labels:
             severity: warning
@@ -70,14 +80,14 @@ spec:
             summary: "Members of etcd are missing, learning or behind: it has fewer to lose"
             description: "`ketcd cluster health` names them."
         - alert: KetcdEtcdAlarm
-          expr: max by (namespace, kind) (ketcd_problems{kind=~"etcd_full|etcd_corrupt"}) > 0
+          expr: max by (namespace, job, kind) (ketcd_problems{kind=~"etcd_full|etcd_corrupt"}) > 0
           labels:
             severity: critical
           annotations:
             summary: "etcd has raised an alarm and takes no changes: {{ $labels.kind }}"
             description: "`ketcd cluster health` says what to do."
         - alert: KetcdRemoteStorageFails
-          expr: max by (namespace) (ketcd_problems{kind="remote_storage_failing"}) > 0
+          expr: max by (namespace, job) (ketcd_problems{kind="remote_storage_failing"}) > 0
           for: 5m
           labels:
             severity: critical
@@ -85,7 +95,7 @@ spec:
             summary: "The store of tiered topics fails: their older records cannot be read, and the disks fill up"
             description: "`ketcd cluster health` has the cause; `ketcd doctor` in a broker's pod tries the store."
         - alert: KetcdRemoteRecordsUnreadable
-          expr: max by (namespace) (ketcd_problems{kind="remote_records_unreadable"}) > 0
+          expr: max by (namespace, job) (ketcd_problems{kind="remote_records_unreadable"}) > 0
           labels:
             severity: critical
           annotations:
@@ -108,7 +118,7 @@ spec:
             summary: "{{ $labels.pod }} has a problem that needs an operator: {{ $labels.kind }}"
             description: "`ketcd cluster health` says what is wrong and what to do."
         - alert: KetcdCertificateExpires
-          expr: min by (namespace, pod) (ketcd_certificate_days_left) < 14
+          expr: min by (namespace, job, pod) (ketcd_certificate_days_left) < 14
           for: 5m
           labels:
             severity: warning
@@ -117,8 +127,8 @@ spec:
             description: "Renew it. `ketcd cluster health` names it, and says if a renewed one cannot be used."
         - alert: KetcdDiskNearlyFull
           expr: |
-            sum by (namespace, pod) (ketcd_log_directory_free_bytes)
-              / (sum by (namespace, pod) (ketcd_log_directory_free_bytes) + sum by (namespace, pod) (ketcd_log_size_bytes)) < 0.15
+            sum by (namespace, job, pod) (ketcd_log_directory_free_bytes)
+              / (sum by (namespace, job, pod) (ketcd_log_directory_free_bytes) + sum by (namespace, job, pod) (ketcd_log_size_bytes)) < 0.15
           for: 5m
           labels:
             severity: warning
@@ -133,8 +143,8 @@ spec:
             summary: "{{ $labels.pod }} uses {{ $value | humanizePercentage }} of vm.max_map_count: raise it on the node"
         - alert: KetcdGroupFallsBehind
           expr: |
-            sum by (namespace, group, topic) (ketcd_group_lag) > 10000
-              and sum by (namespace, group, topic) (delta(ketcd_group_lag[15m])) > 0
+            sum by (namespace, job, group, topic) (ketcd_group_lag) > 10000
+              and sum by (namespace, job, group, topic) (delta(ketcd_group_lag[15m])) > 0
           for: 15m
           labels:
             severity: warning

@@ -69,7 +69,7 @@ spec:
     {{- end }}
     - name: etcd-tls
       secret:
-        secretName: {{ .Values.etcd.tlsSecret | default (printf "%s-etcd-tls" .Release.Name) }}
+        secretName: {{ .Values.etcd.tlsSecret | default (printf "%s-etcd-tls" (include "ketcd.fullname" .)) }}
         optional: true
     {{- with (.Values.tiered).credentialsSecret }}
     - name: store

@@ -10,7 +10,7 @@ pods that are not updated yet keep theirs. */ -}}
 {{- $protocols = append $protocols (printf "%s:%s" $name (include "ketcd.protocol" (list $ .))) }}
 {{- end }}
 {{- $config := dict
-  "cluster.name" .Release.Name
+  "cluster.name" (include "ketcd.fullname" .)
   "node.id" "{ordinal}"
   "broker.rack" "{zone}"
   "replica.selector.class" "RackAwareReplicaSelector"
@@ -56,6 +56,7 @@ pods that are not updated yet keep theirs. */ -}}
 {{- $_ := set $config "sasl.mechanism.inter.broker.protocol" "SCRAM-SHA-512" }}
 {{- $_ := set $config "sasl.jaas.config" "ScramLoginModule required username=\"broker\" password=\"${file:/etc/ketcd/users/broker}\";" }}
 {{- $_ := set $config "scram.initial.users" "broker=${file:/etc/ketcd/users/broker},admin=${file:/etc/ketcd/users/admin}" }}
+{{- $_ := set $config "scram.initial.users.update" true }}
 {{- $_ := set $config "authorizer.class.name" "org.apache.kafka.metadata.authorizer.StandardAuthorizer" }}
 {{- $_ := set $config "super.users" "User:broker;User:admin" }}
 {{- $_ := set $config "admin.metrics.token" "${file:/etc/ketcd/users/metrics}" }}
@@ -67,16 +68,21 @@ pods that are not updated yet keep theirs. */ -}}
 {{- $_ := set $config $key $value }}
 {{- end }}
 {{- $isPlain := contains "http://" (toString (get $config "etcd.endpoints")) }}
-{{- if and .Values.security.tlsSecret $isPlain (ne (toString (get $config "etcd.insecure")) "true") }}
+{{- if and .Values.security.tlsSecret $isPlain (not (include "ketcd.isTrue" (get $config "etcd.insecure"))) }}
 {{- fail "security.tlsSecret needs an etcd with TLS: set etcd.type=external, etcd.endpoints (https://...) and etcd.tlsSecret, or allow it: config: {etcd.insecure: true}" }}
 {{- end }}
 {{- range $key, $value := $config }}
 {{- /* Helm reads numbers as floats: toString would write 1e+09. */}}
 {{- $text := kindIs "string" $value | ternary $value (toJson $value) }}
-- name: KETCD_{{ $key | upper | replace "." "_" }}
+- name: {{ include "ketcd.variable" $key }}
   {{- /* Kubernetes replaces $$ by $, and $(NAME) by a variable. */}}
   value: {{ $text | replace "$" "$$" | quote }}
 {{- end }}
+{{- end }}
+
+{{- /* The name of the variable for a key. */ -}}
+{{- define "ketcd.variable" -}}
+KETCD_{{ upper . | replace "_" "__" | replace "-" "___" | replace "." "_" }}
 {{- end }}
 
 {{- /* The variables of a broker. */ -}}
@@ -86,7 +92,7 @@ pods that are not updated yet keep theirs. */ -}}
 {{- include "ketcd.login" (list $ "KETCD_ETCD_USER" "KETCD_ETCD_PASSWORD") }}
 {{- end }}
 - name: SERVICE_NAME
-  value: {{ .Release.Name }}
+  value: {{ include "ketcd.fullname" . }}
 - name: POD_NAME
   valueFrom:
     fieldRef:

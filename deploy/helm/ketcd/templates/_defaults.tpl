@@ -1,19 +1,41 @@
-{{- /* `helm upgrade --reuse-values` replaces values.yaml by that of the installed chart. This adds the values that an earlier chart
-lacks and that are not empty by default. A template that uses one of them begins with it. */ -}}
+{{- /* Defaults of values.yaml that are not empty. Templates cannot read that file. */ -}}
+{{- define "ketcd.defaultValues" -}}
+terminationGracePeriodSeconds: 120
+podSecurityContext: &user
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+backup: {schedule: "17 * * * *", keep: 48, storage: 5Gi}
+monitoring: {labels: {release: kube-prometheus-stack}}
+networkPolicy: {monitoringNamespace: monitoring}
+etcd:
+  image: gcr.io/etcd-development/etcd:v3.7.3
+  storage: 10Gi
+  resources: {requests: {cpu: 100m, memory: 256Mi}, limits: {memory: 1Gi}}
+  podSecurityContext: *user
+{{- end }}
+
+{{- /* Every template begins with this. `helm upgrade --reuse-values` replaces values.yaml by that of the installed chart, so it adds the
+defaults that an earlier chart lacks. It also converts quoted booleans, because "false" is true in a condition. */ -}}
 {{- define "ketcd.defaults" -}}
-{{- $user := dict "runAsNonRoot" true "runAsUser" 65532 "runAsGroup" 65532 "fsGroup" 65532 "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") }}
-{{- $resources := dict "requests" (dict "cpu" "100m" "memory" "256Mi") "limits" (dict "memory" "1Gi") }}
-{{- $defaults := dict
-  "terminationGracePeriodSeconds" 120
-  "podSecurityContext" $user
-  "backup" (dict "schedule" "17 * * * *" "keep" 48 "storage" "5Gi")
-  "monitoring" (dict "labels" (dict "release" "kube-prometheus-stack"))
-  "etcd" (dict "resources" $resources "podSecurityContext" $user)
-}}
 {{- /* With the present values.yaml, a key that is missing was removed by the user, with null. */}}
 {{- if not (and (hasKey .Values "extraVolumeMounts") (hasKey .Values "priorityClassName") (hasKey .Values.etcd "joinImage")) }}
-{{- include "ketcd.addMissing" (list .Values $defaults) }}
+{{- include "ketcd.addMissing" (list .Values (include "ketcd.defaultValues" . | fromYaml)) }}
 {{- end }}
+{{- include "ketcd.addMissing" (list .Values (dict "enabled" true)) }}
+{{- range $values := list .Values .Values.backup .Values.monitoring .Values.networkPolicy .Values.tiered | compact }}
+{{- range $key, $value := pick $values "enabled" "spreadOverZones" "instanceCredentials" }}
+{{- $_ := set $values $key (include "ketcd.isTrue" $value | empty | not) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- /* Not empty for true, with or without quotes. */ -}}
+{{- define "ketcd.isTrue" -}}
+{{- if eq (toString . | lower) "true" }}true{{ end }}
 {{- end }}
 
 {{- /* Adds to the first dictionary the keys of the second that it lacks, at every depth. */ -}}

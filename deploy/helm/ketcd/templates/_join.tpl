@@ -9,7 +9,7 @@ if the cluster cannot be asked, as in `helm template`, the template follows the 
 {{- else }}
 {{- $pods := lookup "v1" "Pod" .Release.Namespace "" }}{{ $members := list }}
 {{- range get $pods "items" | default list }}
-{{- if regexMatch (printf "^%s-etcd-[0-2]$" $.Release.Name) .metadata.name }}{{ $members = append $members . }}{{ end }}
+{{- if regexMatch (printf "^%s-etcd-[0-2]$" (include "ketcd.fullname" $)) .metadata.name }}{{ $members = append $members . }}{{ end }}
 {{- end }}
 {{- $_ := set $join "holdsUpdates" (or (empty $pods) (not (empty $members))) }}
 {{- range $members }}

@@ -2,7 +2,7 @@
 {{- define "ketcd.advertised" -}}
 {{- $more := .configuration | default dict }}
 {{- if eq .type "internal" -}}
-{pod}.{service}.{namespace}.svc:{{ .port }}
+{{ $more.advertisedHostTemplate | default "{pod}.{service}.{namespace}.svc" }}:{{ .port }}
 {{- else if eq .type "nodeport" -}}
 {{ $more.advertisedHostTemplate | default "{host_ip}" }}:{{ printf "{%d+ordinal}" (add1 $more.bootstrap.nodePort) }}
 {{- else if eq .type "gateway" -}}
@@ -18,7 +18,7 @@
 {{- define "ketcd.listenerPrefix" -}}
 {{- $internal := list }}
 {{- range (first .).Values.listeners }}{{ if eq .type "internal" }}{{ $internal = append $internal .name }}{{ end }}{{ end }}
-{{- (first .).Release.Name }}{{ if ne (last .).name (first $internal | default "") }}-{{ (last .).name }}{{ end }}
+{{- include "ketcd.fullname" (first .) }}{{ if ne (last .).name (first $internal | default "") }}-{{ (last .).name }}{{ end }}
 {{- end }}
 
 {{- /* The number of brokers with a Service of their own. Behind a gateway that costs nothing, so brokers that are added later have one too. */ -}}

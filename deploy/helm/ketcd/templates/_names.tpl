@@ -1,10 +1,26 @@
+{{- /* The name of the cluster, the start of the names of its objects, and their label app.kubernetes.io/instance. In the label it keeps the
+selectors away from the other pods of a release that contains this chart. */ -}}
+{{- define "ketcd.fullname" -}}
+{{- $name := .Release.Name }}
+{{- if .Values.fullnameOverride }}
+{{- $name = .Values.fullnameOverride }}
+{{- else if and .Values.nameOverride (not (contains .Values.nameOverride $name)) }}
+{{- $name = printf "%s-%s" $name .Values.nameOverride }}
+{{- end }}
+{{- /* The name of a Service has at most 63 characters, and -LISTENER-bootstrap takes up to 22. */}}
+{{- if and (ne $name .Release.Name) (gt (len $name) 41) }}
+{{- fail (printf "the name %s has more than 41 characters: set a shorter fullnameOverride" $name) }}
+{{- end }}
+{{- $name }}
+{{- end }}
+
 {{- define "ketcd.selector" -}}
 app.kubernetes.io/name: ketcd
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/instance: {{ include "ketcd.fullname" . }}
 {{- end }}
 
 {{- define "ketcd.labels" -}}
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/instance: {{ include "ketcd.fullname" . }}
 {{- with .Values.labels }}
 {{ toYaml . }}
 {{- end }}
@@ -71,7 +87,7 @@ securityContext:
 - name: {{ index $ (add1 $n) }}
   valueFrom:
     secretKeyRef:
-      name: {{ (first $).Release.Name }}-etcd-login
+      name: {{ include "ketcd.fullname" (first $) }}-etcd-login
       key: {{ $key }}
       optional: true
 {{- end }}
@@ -79,7 +95,7 @@ securityContext:
 
 {{- define "ketcd.etcdSelector" -}}
 app.kubernetes.io/name: ketcd-etcd
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/instance: {{ include "ketcd.fullname" . }}
 {{- end }}
 
 {{- define "ketcd.etcdEndpoints" -}}
@@ -88,7 +104,7 @@ embedded
 {{- else if eq .Values.etcd.type "external" -}}
 {{ required "etcd.endpoints: where is your etcd?" (join "," .Values.etcd.endpoints) }}
 {{- else -}}
-{{ $name := printf "%s-etcd" .Release.Name }}
+{{ $name := printf "%s-etcd" (include "ketcd.fullname" .) }}
 {{- range $n := until 3 }}{{ if $n }},{{ end }}http://{{ $name }}-{{ $n }}.{{ $name }}:2379{{ end }}
 {{- end }}
 {{- end }}

@@ -1,10 +1,11 @@
 {{- include "ketcd.defaults" . -}}
+{{- if .Values.enabled }}
 {{- if .Values.backup.enabled }}
-{{- $claims := dict "backups" (print .Release.Name "-backups") }}
+{{- $claims := dict "backups" (print (include "ketcd.fullname" .) "-backups") }}
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
-  name: {{ .Release.Name }}-backups
+  name: {{ include "ketcd.fullname" . }}-backups
   {{- include "ketcd.annotations" (list $ (dict "helm.sh/resource-policy" "keep" "argocd.argoproj.io/sync-options" "Prune=false,Delete=false")) }}
   labels:
     {{- include "ketcd.labels" . | nindent 4 }}
@@ -21,7 +22,7 @@ spec:
 apiVersion: batch/v1
 kind: CronJob
 metadata:
-  name: {{ $.Release.Name }}-{{ $job }}
+  name: {{ include "ketcd.fullname" $ }}-{{ $job }}
   {{- include "ketcd.annotations" (list $ dict) }}
   labels:
     {{- include "ketcd.labels" $ | nindent 4 }}
@@ -54,7 +55,7 @@ backups, that of a new and empty cluster would be the one to restore. The templa
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ .Release.Name }}-bind-{{ sha256sum $pod | trunc 6 }}
+  name: {{ include "ketcd.fullname" . }}-bind-{{ sha256sum $pod | trunc 6 }}
   {{- include "ketcd.annotations" (list $ dict) }}
   labels:
     {{- include "ketcd.labels" . | nindent 4 }}
@@ -63,4 +64,5 @@ spec:
   activeDeadlineSeconds: 1800
   template:
     {{- $pod | nindent 4 }}
+{{- end }}
 {{- end }}

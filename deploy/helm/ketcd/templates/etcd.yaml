@@ -1,6 +1,7 @@
 {{- include "ketcd.defaults" . -}}
+{{- if .Values.enabled }}
 {{- if eq .Values.etcd.type "bundled" }}
-{{- $name := printf "%s-etcd" .Release.Name }}
+{{- $name := printf "%s-etcd" (include "ketcd.fullname" .) }}
 {{- $join := include "ketcd.join" . | fromYaml }}
 apiVersion: v1
 kind: Service
@@ -52,7 +53,7 @@ spec:
     - from:
         - podSelector:
             matchLabels:
-              app.kubernetes.io/instance: {{ .Release.Name }}
+              app.kubernetes.io/instance: {{ include "ketcd.fullname" . }}
       ports:
         - port: client
     # This port has no login.
@@ -141,7 +142,7 @@ spec:
               listen-peer-urls: http://0.0.0.0:2380
               initial-advertise-peer-urls: http://$(POD_NAME).{{ $name }}:2380
               initial-cluster: {{ range $n := until 3 }}{{ if $n }},{{ end }}{{ $name }}-{{ $n }}=http://{{ $name }}-{{ $n }}.{{ $name }}:2380{{ end }}
-              initial-cluster-token: {{ .Release.Name }}
+              initial-cluster-token: {{ include "ketcd.fullname" . }}
               listen-metrics-urls: http://0.0.0.0:2381
               # Without compaction the history of changes grows until etcd refuses writes.
               auto-compaction-mode: periodic
@@ -219,4 +220,5 @@ spec:
         resources:
           requests:
             storage: {{ .Values.etcd.storage }}
+{{- end }}
 {{- end }}

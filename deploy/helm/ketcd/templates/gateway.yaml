@@ -1,3 +1,5 @@
+{{- include "ketcd.defaults" . -}}
+{{- if .Values.enabled }}
 {{- range .Values.listeners }}
 {{- if eq .type "gateway" }}
 {{- $listener := . }}{{ $more := .configuration }}
@@ -41,6 +43,7 @@ spec:
     - backendRefs:
         - name: {{ $name }}-{{ $service }}
           port: {{ $listener.port }}
+{{- end }}
 {{- end }}
 {{- end }}
 {{- end }}

@@ -1,9 +1,10 @@
 {{- include "ketcd.defaults" . -}}
+{{- if .Values.enabled }}
 {{- if .Values.monitoring.enabled }}
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ include "ketcd.fullname" . }}
   {{- include "ketcd.annotations" (list $ dict) }}
   labels:
     {{- include "ketcd.labels" . | nindent 4 }}
@@ -13,7 +14,7 @@ metadata:
 spec:
   selector:
     matchLabels:
-      app.kubernetes.io/instance: {{ .Release.Name }}
+      app.kubernetes.io/instance: {{ include "ketcd.fullname" . }}
   podMetricsEndpoints:
     # Of the brokers.
     - port: admin
@@ -23,7 +24,7 @@ spec:
           name: {{ . }}
           key: metrics
       {{- end }}
-      {{- if index .Values.config "admin.tls" }}
+      {{- if include "ketcd.isTrue" (index .Values.config "admin.tls") }}
       scheme: https
       {{- with .Values.security.tlsSecret }}
       tlsConfig:
@@ -41,7 +42,7 @@ spec:
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ include "ketcd.fullname" . }}
   {{- include "ketcd.annotations" (list $ dict) }}
   labels:
     {{- include "ketcd.labels" . | nindent 4 }}
@@ -49,12 +50,20 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
-  {{- (.Files.Get "monitoring/rules.yaml" | fromYaml).spec | toYaml | nindent 2 }}
+  {{- $spec := (.Files.Get "monitoring/rules.yaml" | fromYaml).spec }}
+  {{- /* The chart knows which brokers there should be. So this alert needs no earlier samples, and ends with the release. */}}
+  {{- $job := printf "%s/%s" .Release.Namespace (include "ketcd.fullname" .) }}
+  {{- range (first $spec.groups).rules }}
+  {{- if eq .alert "KetcdNoBrokers" }}
+  {{- $_ := set . "expr" (printf "absent(ketcd_build_info{namespace=%q, job=%q})" $.Release.Namespace $job) }}
+  {{- end }}
+  {{- end }}
+  {{- toYaml $spec | nindent 2 }}
 ---
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ .Release.Name }}-dashboard
+  name: {{ include "ketcd.fullname" . }}-dashboard
   {{- include "ketcd.annotations" (list $ dict) }}
   labels:
     {{- include "ketcd.labels" . | nindent 4 }}
@@ -63,4 +72,5 @@ metadata:
 data:
   ketcd.json: |
     {{- .Files.Get "monitoring/ketcd.json" | nindent 4 }}
+{{- end }}
 {{- end }}

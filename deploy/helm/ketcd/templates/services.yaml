@@ -1,8 +1,10 @@
-{{- include "ketcd.checkListeners" . -}}
+{{- include "ketcd.defaults" . -}}
+{{- if .Values.enabled }}
+{{- include "ketcd.checkListeners" . }}
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ include "ketcd.fullname" . }}
   {{- include "ketcd.annotations" (list $ dict) }}
   labels:
     {{- include "ketcd.labels" . | nindent 4 }}
@@ -68,7 +70,7 @@ spec:
   # A broker that is not ready may still lead partitions.
   publishNotReadyAddresses: true
   selector:
-    statefulset.kubernetes.io/pod-name: {{ $.Release.Name }}-{{ $n }}
+    statefulset.kubernetes.io/pod-name: {{ include "ketcd.fullname" $ }}-{{ $n }}
   ports:
     - name: kafka
       port: {{ $listener.port }}
@@ -82,7 +84,7 @@ spec:
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ include "ketcd.fullname" . }}
   {{- include "ketcd.annotations" (list $ dict) }}
   labels:
     {{- include "ketcd.labels" . | nindent 4 }}
@@ -99,7 +101,7 @@ spec:
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ include "ketcd.fullname" . }}
   {{- include "ketcd.annotations" (list $ dict) }}
   labels:
     {{- include "ketcd.labels" . | nindent 4 }}
@@ -119,4 +121,5 @@ spec:
               kubernetes.io/metadata.name: {{ .Values.networkPolicy.monitoringNamespace }}
       ports:
         - port: admin
+{{- end }}
 {{- end }}

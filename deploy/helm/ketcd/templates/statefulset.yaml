@@ -1,13 +1,14 @@
 {{- include "ketcd.defaults" . -}}
+{{- if .Values.enabled }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ include "ketcd.fullname" . }}
   {{- include "ketcd.annotations" (list $ dict) }}
   labels:
     {{- include "ketcd.labels" . | nindent 4 }}
 spec:
-  serviceName: {{ .Release.Name }}
+  serviceName: {{ include "ketcd.fullname" . }}
   replicas: {{ .Values.replicas }}
   # All start at once: a broker may need the others to become ready. Updates still go one by one.
   podManagementPolicy: Parallel
@@ -80,7 +81,7 @@ spec:
             httpGet:
               path: /readyz
               port: admin
-              {{- if index .Values.config "admin.tls" }}
+              {{- if include "ketcd.isTrue" (index .Values.config "admin.tls") }}
               scheme: HTTPS
               {{- end }}
             periodSeconds: 2
@@ -93,7 +94,7 @@ spec:
             httpGet:
               path: /livez
               port: admin
-              {{- if index .Values.config "admin.tls" }}
+              {{- if include "ketcd.isTrue" (index .Values.config "admin.tls") }}
               scheme: HTTPS
               {{- end }}
             timeoutSeconds: 5
@@ -143,9 +144,9 @@ spec:
           projected:
             sources:
               - configMap:
-                  name: {{ .Release.Name }}-resources
+                  name: {{ include "ketcd.fullname" . }}-resources
               - secret:
-                  name: {{ .Release.Name }}-passwords
+                  name: {{ include "ketcd.fullname" . }}-passwords
                   optional: true
         {{- end }}
         {{- with (.Values.tiered).credentialsSecret }}
@@ -182,3 +183,4 @@ spec:
         resources:
           requests:
             storage: {{ .Values.storage.size }}
+{{- end }}

@@ -28,6 +28,8 @@ configMapGenerator:
       - KETCD_SASL_JAAS_CONFIG=ScramLoginModule required username="broker" password="${file:/etc/ketcd/users/broker}";
       # Users that do not exist yet are created.
       - KETCD_SCRAM_INITIAL_USERS=broker=${file:/etc/ketcd/users/broker},admin=${file:/etc/ketcd/users/admin}
+      # Their passwords follow the secret.
+      - KETCD_SCRAM_INITIAL_USERS_UPDATE=true
       - KETCD_AUTHORIZER_CLASS_NAME=org.apache.kafka.metadata.authorizer.StandardAuthorizer
       - KETCD_SUPER_USERS=User:broker;User:admin
       - KETCD_ADMIN_METRICS_TOKEN=${file:/etc/ketcd/users/metrics}
