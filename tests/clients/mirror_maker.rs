@@ -2,9 +2,16 @@
 //! clients. It runs with the properties file of docs/migration.md.
 
 use harness::connect::Worker;
-use harness::{Broker, Weight, directory, skip};
+use harness::{Broker, Weight, directory, process, program, skip};
+use ketcd::config::registry::TOPIC_KEYS;
 
 use crate::clients::family::{missing_kafka_or_python, python};
+
+const DOCUMENT: &str = include_str!("../../docs/migration.md");
+
+/// Settings of a topic that Kafka refuses, in the order of their names.
+const REFUSED_BY_KAFKA: [&str; 3] =
+    ["errors.deadletterqueue.group.enable=true", "ketcd.flush=ack", "log.validation=header"];
 
 /// Both systems keep access rules, and new members of a group do not wait for others.
 const SETTINGS: [&str; 8] = [
@@ -37,9 +44,8 @@ to.plugin.discovery = service_load
 
 /// The properties file of the document, for two other clusters.
 fn properties(from: &Broker, to: &Broker) -> String {
-    let document = include_str!("../../docs/migration.md");
     let block =
-        document.split("```properties mm2.properties\n").nth(1).and_then(|rest| rest.split("```").next());
+        DOCUMENT.split("```properties mm2.properties\n").nth(1).and_then(|rest| rest.split("```").next());
     let mut text = block.expect("the document has it").to_owned();
     for (documented, here) in [
         ("kafka-1:9092,kafka-2:9092,kafka-3:9092", from.bootstrap()),
@@ -77,6 +83,25 @@ fn move_clients(protocol: &str, from: &Broker, to: &Broker) {
     mirroring(protocol, "finish", &[to], None);
 }
 
+/// The settings that the document's comparison finds in only one cluster.
+fn different_settings(kafka: &Broker, ketcd: &Broker) -> Vec<String> {
+    let command = DOCUMENT.split('`').find(|code| code.starts_with("diff ")).expect("the document has it");
+    let command =
+        command.replace("kafka-1:9092", &kafka.bootstrap()).replace("ketcd-1:9092", &ketcd.bootstrap());
+    let command = command.replace("(ketcd ", "(\"$0\" ");
+    let output = process::command("bash")
+        .args(["-c", &command])
+        .arg(program::path())
+        .env("KETCD_TIMEOUT", "60s")
+        .output()
+        .unwrap();
+    assert!(output.stderr.is_empty(), "{output:?}");
+
+    let printed = String::from_utf8(output.stdout).unwrap();
+    let rows = printed.lines().filter_map(|line| line.strip_prefix(['<', '>']));
+    rows.map(|row| row.split_whitespace().take(2).collect::<Vec<_>>().join("=")).collect()
+}
+
 /// Moves the clients from Apache Kafka to ketcd and back. `version` selects the broker of Kafka.
 fn move_both_ways(version: &[&str], protocol: &str) {
     if let Some(why) = missing_kafka_or_python() {
@@ -87,9 +112,26 @@ fn move_both_ways(version: &[&str], protocol: &str) {
     let ketcd = Broker::start_dev(&SETTINGS);
     mirroring(protocol, "fill", &[&kafka], None);
     move_clients(protocol, &kafka, &ketcd);
+    assert_eq!(different_settings(&kafka, &ketcd), Vec::<String>::new());
+
+    ketcd.run(&[&["config", "set", "--topic", "orders"], &REFUSED_BY_KAFKA[..]].concat()).ok();
     // On the way back the topic is copied from its first record, so the old one must go.
     mirroring(protocol, "forget", &[&kafka], None);
     move_clients(protocol, &ketcd, &kafka);
+    assert_eq!(different_settings(&kafka, &ketcd), REFUSED_BY_KAFKA);
+}
+
+#[test]
+fn documented_file_excludes_every_key_that_only_ketcd_has() {
+    let document = DOCUMENT.replace("\\\n", "");
+    let list = document.lines().find_map(|line| line.strip_prefix("config.properties.exclude =")).unwrap();
+    for key in TOPIC_KEYS.iter().filter(|key| key.ketcd) {
+        assert!(
+            list.split(',').any(|entry| entry.trim() == key.name),
+            "docs/migration.md must exclude {}",
+            key.name
+        );
+    }
 }
 
 #[test]

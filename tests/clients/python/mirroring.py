@@ -23,7 +23,7 @@ from confluent_kafka.admin import (
 
 TOPIC = "orders"
 PARTITIONS = range(3)
-CONFIG = {"retention.ms": "987654321"}
+CONFIG = {"cleanup.policy": "compact", "retention.ms": "987654321"}
 RULE = AclBinding(ResourceType.TOPIC, TOPIC, ResourcePatternType.LITERAL, "User:alice", "*", AclOperation.READ,
                   AclPermissionType.ALLOW)
 # This group moves while the producer writes to the old cluster.
@@ -53,7 +53,7 @@ def write(bootstrap, start, stop):
     number = start
     while not stop(number):
         for partition in PARTITIONS:
-            producer.produce(TOPIC, str(number), partition=partition)
+            producer.produce(TOPIC, str(number), key=str(number), partition=partition)
         producer.flush()
         number += 1
     return number
