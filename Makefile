@@ -5,7 +5,7 @@
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help run build dist image image-sources deny apt-locks release release-program release-images release-chart release-checksums test test-all lint unit properties fuzz fuzz-smoke metadata broker process tiered browser clients groups-long sim sim-transactions sim-tiering sim-bugs cluster chaos links operators bank torture steps hostile instructions kubernetes arm upgrades record-release seeded peers bench bench-failover bench-peers bench-topics bench-tiered bench-instructions clean build-needs etcd
+.PHONY: help run build dist image image-sources deny apt-locks release release-program release-images release-chart release-checksums test test-all lint unit properties fuzz fuzz-smoke metadata broker process tiered browser clients groups-long sim sim-transactions sim-tiering sim-bugs cluster chaos links operators bank torture steps hostile instructions applications kubernetes arm upgrades record-release seeded peers bench bench-failover bench-peers bench-topics bench-tiered bench-instructions clean build-needs etcd
 
 CARGO ?= cargo
 SETUP := tests/setup
@@ -125,6 +125,10 @@ browser: build-needs ## Test the page in Chromium with 10,000 topics, and measur
 
 groups-long: build-needs peers ## Test groups of real clients with ten times as many kills and rebalances
 	KETCD_TEST_LONG=1 $(CARGO) test --locked --test system -- groups::many groups::broker_crashes
+
+applications: build-needs etcd ## Test Flink's exactly-once sink and Debezium with PostgreSQL, on three brokers with SASL that are killed in turn
+	@for peer in kafka applications; do $(SETUP)/$$peer.sh || exit 1; done
+	$(CARGO) test --locked --test manual -- applications::
 
 chaos: build-needs etcd ## Test random faults in that cluster; KETCD_CHAOS_{KILLS,PARTITIONS,PAUSES,OUTAGES,STORE,FLIPS,DISKS,NAMES,RECORDS,BANK,MINUTES} set the amount, KETCD_SEED repeats a run
 	@$(SETUP)/python.sh

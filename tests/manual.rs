@@ -7,6 +7,7 @@
     clippy::disallowed_methods
 )]
 
+mod applications;
 mod instructions;
 mod kubernetes;
 mod links;
