@@ -83,7 +83,7 @@ fn move_clients(protocol: &str, from: &Broker, to: &Broker) {
     mirroring(protocol, "finish", &[to], None);
 }
 
-/// The settings that the document's comparison finds in only one cluster.
+/// The topic's settings that the document's comparison finds in only one cluster.
 fn different_settings(kafka: &Broker, ketcd: &Broker) -> Vec<String> {
     let command = DOCUMENT.split('`').find(|code| code.starts_with("diff ")).expect("the document has it");
     let command =
@@ -99,7 +99,9 @@ fn different_settings(kafka: &Broker, ketcd: &Broker) -> Vec<String> {
 
     let printed = String::from_utf8(output.stdout).unwrap();
     let rows = printed.lines().filter_map(|line| line.strip_prefix(['<', '>']));
-    rows.map(|row| row.split_whitespace().take(2).collect::<Vec<_>>().join("=")).collect()
+    // Kafka 4 sets `min.insync.replicas` for all brokers by itself.
+    let of_topic = rows.filter(|row| !row.contains("all brokers"));
+    of_topic.map(|row| row.split_whitespace().take(2).collect::<Vec<_>>().join("=")).collect()
 }
 
 /// Moves the clients from Apache Kafka to ketcd and back. `version` selects the broker of Kafka.
