@@ -299,6 +299,21 @@ fn brokers_get_the_keys_and_the_host_names_of_an_internal_listener() {
 }
 
 #[test]
+fn initial_users_in_config_keep_their_passwords_unless_updates_are_asked_for() {
+    for (config, updates) in [
+        ("", true),
+        ("scram.initial.users: 'broker=a,shop=b'", false),
+        ("scram.initial.users: 'broker=a,shop=b', scram.initial.users.update: 'true'", true),
+    ] {
+        let values = format!(
+            "security: {{tlsSecret: tls, usersSecret: users}}\nconfig: {{etcd.insecure: true, {config}}}"
+        );
+        let Some(objects) = with_values(&values) else { return };
+        assert_eq!(brokers_of("the chart", &objects.unwrap())[0].updates_initial_users, updates, "{config}");
+    }
+}
+
+#[test]
 fn notes_warn_of_values_without_effect() {
     let folder = harness::directory();
     let file = folder.path().join("values.yaml");
@@ -314,6 +329,17 @@ fn notes_warn_of_values_without_effect() {
         ("{spreadOverZones: true, topologySpreadConstraints: [{topologyKey: row}]}", "spreadOverZones"),
         ("{config: {log.level: warn}, extraEnv: [{name: KETCD_LOG_LEVEL, value: info}]}", "config.log.level"),
         ("config: {log.dir: /data/other}", "config.log.dir"),
+        ("{tiered: {url: 's3://a'}, config: {remote.storage.url: 's3://b'}}", "tiered.url"),
+        ("{etcd: {type: external, endpoints: [a]}, config: {etcd.endpoints: b}}", "etcd.endpoints"),
+        ("config: {remote.storage.region: west}", "config.remote.storage.region"),
+        ("config: {super.users: 'User:a'}", "config.super.users"),
+        ("config: {sasl.enabled.mechanisms: PLAIN}", "config.sasl.enabled.mechanisms"),
+        ("config: {ssl.keystore.location: /tls}", "config.ssl.keystore.location"),
+        (
+            "config: {listener.security.protocol.map: 'INTERNAL:SSL', ssl.keystore.location: /tls, \
+             listener.name.internal.ssl.client.auth: required, listener.name.internal.plain.sasl.jaas.config: a}",
+            "plain.sasl.jaas.config",
+        ),
         ("config: {ssl.client.auth: required}", "config.ssl.client.auth"),
         ("config: {listener.name.typo.ssl.client.auth: required}", "typo.ssl.client.auth"),
         ("config: {listener.name.internal.ssl.client.auth: required}", "internal.ssl.client.auth"),

@@ -5,6 +5,7 @@
 enabled: true
 
 # NAME, with which the names of all objects begin, is fullnameOverride, or RELEASE-nameOverride, or the name of the release.
+# As in other charts, nameOverride is not added to a name that contains it.
 # Do not change it later: another name is another cluster, with empty claims.
 nameOverride: ""
 fullnameOverride: ""

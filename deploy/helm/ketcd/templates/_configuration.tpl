@@ -56,7 +56,7 @@ pods that are not updated yet keep theirs. */ -}}
 {{- $_ := set $config "sasl.mechanism.inter.broker.protocol" "SCRAM-SHA-512" }}
 {{- $_ := set $config "sasl.jaas.config" "ScramLoginModule required username=\"broker\" password=\"${file:/etc/ketcd/users/broker}\";" }}
 {{- $_ := set $config "scram.initial.users" "broker=${file:/etc/ketcd/users/broker},admin=${file:/etc/ketcd/users/admin}" }}
-{{- $_ := set $config "scram.initial.users.update" true }}
+{{- $_ := set $config "scram.initial.users.update" (include "ketcd.followsUsersSecret" . | empty | not) }}
 {{- $_ := set $config "authorizer.class.name" "org.apache.kafka.metadata.authorizer.StandardAuthorizer" }}
 {{- $_ := set $config "super.users" "User:broker;User:admin" }}
 {{- $_ := set $config "admin.metrics.token" "${file:/etc/ketcd/users/metrics}" }}
@@ -78,6 +78,13 @@ pods that are not updated yet keep theirs. */ -}}
   {{- /* Kubernetes replaces $$ by $, and $(NAME) by a variable. */}}
   value: {{ $text | replace "$" "$$" | quote }}
 {{- end }}
+{{- end }}
+
+{{- /* Not empty if the passwords of initial users follow their files. For a list in `config` that must be asked for, because its users may have
+changed their passwords since. */ -}}
+{{- define "ketcd.followsUsersSecret" -}}
+{{- $config := .Values.config | default dict }}
+{{- dig "scram.initial.users.update" (not (hasKey $config "scram.initial.users")) $config | include "ketcd.isTrue" }}
 {{- end }}
 
 {{- /* The name of the variable for a key. */ -}}

@@ -18,6 +18,14 @@
 {{- else if $tiered.credentialsSecret }}
 {{- include "ketcd.unused" (list "tiered" (pick $tiered "instanceCredentials") "tiered.credentialsSecret replaces it") }}
 {{- end }}
+{{- if and $etcd.endpoints (eq $etcd.type "external") (hasKey $config "etcd.endpoints") }}
+WARNING: etcd.endpoints has no effect: config.etcd.endpoints replaces it.
+{{- end }}
+{{- range $key, $value := pick $tiered "url" "endpoint" "region" }}
+{{- if and $value (hasKey $config (print "remote.storage." $key)) }}
+WARNING: tiered.{{ $key }} has no effect: config.remote.storage.{{ $key }} replaces it.
+{{- end }}
+{{- end }}
 {{- range $section, $values := pick .Values "backup" "monitoring" "networkPolicy" }}
 {{- if not $values.enabled }}
 {{- include "ketcd.unused" (list $section $values (printf "%s.enabled is false" $section)) }}
@@ -53,23 +61,43 @@ WARNING: {{ $section }}.{{ $key }} has no effect: {{ last $ }}.
 {{- define "ketcd.whyKeyIsUnused" -}}
 {{- $root := first . }}
 {{- $key := last . }}
-{{- $variables := list }}
-{{- range $root.Values.extraEnv }}{{ $variables = append $variables .name }}{{ end }}
-{{- $protocols := dict }}
-{{- range $root.Values.listeners }}{{ $_ := set $protocols .name (include "ketcd.protocol" (list $root .)) }}{{ end }}
-{{- $listener := regexFind "^listener[.]name[.][^.]+" $key | trimPrefix "listener.name." | lower }}
-{{- $knowsListeners := not (hasKey $root.Values.config "listeners") }}
-{{- if has (include "ketcd.variable" $key) $variables -}}
+{{- $extra := list }}
+{{- range $root.Values.extraEnv }}{{ $extra = append $extra .name }}{{ end }}
+{{- $variables := $extra }}
+{{- range include "ketcd.configuration" $root | fromYamlArray }}{{ $variables = append $variables .name }}{{ end }}
+{{- if has (include "ketcd.variable" $key) $extra -}}
 extraEnv replaces it
 {{- else if eq $key "log.dir" -}}
 the chart sets log.dirs
-{{- else if and $listener (not (regexMatch "[.](ssl|sasl|reauth|principal)[.]" $key)) -}}
+{{- else if and (hasPrefix "remote.storage." $key) (not (has "KETCD_REMOTE_STORAGE_URL" $variables)) -}}
+tiered.url is empty
+{{- else if and (has $key (list "super.users" "allow.everyone.if.no.acl.found")) (not (has "KETCD_AUTHORIZER_CLASS_NAME" $variables)) -}}
+ACLs need security.tlsSecret or config.authorizer.class.name
+{{- else if and (hasPrefix "listener.name." $key) (not (regexMatch "[.](ssl|sasl|reauth|principal)[.]" $key)) -}}
 only keys of TLS and SASL can differ between listeners
-{{- else if and $knowsListeners $listener (not (hasKey $protocols $listener)) -}}
+{{- else if not (or (hasKey $root.Values.config "listeners") (regexMatch "KETCD_LISTENER(S|_SECURITY)" (join " " $extra))) }}
+{{- include "ketcd.whyNoListenerUses" . }}
+{{- end }}
+{{- end }}
+
+{{- /* The same for keys of TLS and SASL, if the listeners are those of the value `listeners`. */ -}}
+{{- define "ketcd.whyNoListenerUses" -}}
+{{- $root := first . }}
+{{- $key := last . }}
+{{- $listener := regexFind "^listener[.]name[.][^.]+" $key | trimPrefix "listener.name." | lower }}
+{{- $protocols := list }}
+{{- range $root.Values.listeners }}
+{{- if has $listener (list "" .name) }}{{ $protocols = append $protocols (include "ketcd.protocol" (list $root .)) }}{{ end }}
+{{- end }}
+{{- $general := regexReplaceAll "^listener[.]name[.].+?[.](ssl|sasl|connections)[.]" $key "${1}." }}
+{{- $isForAdminPort := and (not $listener) (include "ketcd.isTrue" (get $root.Values.config "admin.tls")) }}
+{{- if not $protocols -}}
 there is no listener {{ $listener }}
-{{- else if eq (get $protocols $listener) "PLAINTEXT" -}}
-the listener {{ $listener }} has neither TLS nor SASL
-{{- else if and $knowsListeners (eq $key "ssl.client.auth") (not (has "SSL" (values $protocols))) -}}
+{{- else if and (eq $key "ssl.client.auth") (not (has "SSL" $protocols)) -}}
 no listener has the protocol SSL, and one with SASL_SSL takes listener.name.NAME.ssl.client.auth
+{{- else if and (hasPrefix "ssl." $general) (not $isForAdminPort) (not (join " " $protocols | contains "SSL")) -}}
+it needs a listener with TLS
+{{- else if and (regexMatch "^(sasl|connections.max.reauth)[.]" $general) (not (join " " $protocols | contains "SASL")) -}}
+it needs a listener with SASL
 {{- end }}
 {{- end }}
