@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
+use arc_swap::ArcSwapOption;
 use rustls::ClientConfig;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -26,7 +27,7 @@ pub struct ClientSettings {
 #[derive(Debug, Default)]
 pub struct ClientSecurity {
     tls: Option<Tls<ClientConfig>>,
-    credentials: Option<Credentials>,
+    credentials: ArcSwapOption<Credentials>,
     /// The settings that only OAUTHBEARER has.
     pub bearer: Arc<BearerSettings>,
 }
@@ -44,7 +45,7 @@ impl ClientSecurity {
     pub fn load(keys: ClientSettings) -> Result<Self, TlsError> {
         Ok(Self {
             tls: keys.tls.map(Tls::load).transpose()?,
-            credentials: keys.credentials,
+            credentials: ArcSwapOption::from_pointee(keys.credentials),
             bearer: Arc::default(),
         })
     }
@@ -55,8 +56,13 @@ impl ClientSecurity {
     }
 
     /// The user to authenticate as, if the brokers require SASL.
-    pub const fn credentials(&self) -> Option<&Credentials> {
-        self.credentials.as_ref()
+    pub fn credentials(&self) -> Option<Arc<Credentials>> {
+        self.credentials.load_full()
+    }
+
+    /// Replaces the credentials of new connections.
+    pub fn set_credentials(&self, credentials: Credentials) {
+        self.credentials.store(Some(Arc::new(credentials)));
     }
 
     /// The certificates, if connections are encrypted.
