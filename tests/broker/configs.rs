@@ -116,9 +116,9 @@ async fn topic_configuration_is_described_with_source_type_and_documentation() {
         (Some("5000000"), FROM_TOPIC, 5)
     );
     let synonyms: Vec<_> = retention.synonyms.iter().map(|it| (it.name.as_str(), it.source)).collect();
-    assert_eq!(synonyms[0], ("retention.ms", FROM_TOPIC));
-    assert!(synonyms.len() >= 2 && synonyms.last().unwrap().1 == FROM_DEFAULT, "{synonyms:?}");
+    assert_eq!(synonyms, [("retention.ms", FROM_TOPIC)]);
     let policy = by_name["cleanup.policy"];
+    assert_eq!(policy.synonyms.last().unwrap().source, FROM_DEFAULT);
     assert_eq!(
         (policy.value.as_deref(), policy.config_source, policy.config_type),
         (Some("delete"), FROM_DEFAULT, 7)

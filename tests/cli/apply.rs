@@ -40,7 +40,10 @@ fn notes_come_before_the_question_and_the_changes() {
     let broker = Broker::start_ephemeral(&[]);
     broker.run_with(&["apply", "-f", "-"], &topic("made", "")).ok();
     let unasked = broker.run_with(&["apply", "-f", "-", "--prune"], &(topic("new", "") + "status: {}"));
-    assert!(unasked.code == 2 && unasked.stderr.starts_with("note: no use here: status\n"), "{unasked:?}");
+    assert!(
+        unasked.code == 2 && unasked.stderr.lines().nth(1) == Some("note: no use here: status"),
+        "{unasked:?}"
+    );
 }
 
 #[test]

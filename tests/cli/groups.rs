@@ -96,8 +96,9 @@ fn seek_commits_and_moves_offsets_and_delete_removes_them() {
     let gone = broker.run(&["group", "delete", group, "--yes"]).ok();
     assert_eq!(gone, format!("deleted {group} with 2 offsets\n"));
     let missing = broker.run(&["group", "delete", group, "--yes"]);
+    let (_cluster, error) = missing.stderr.split_once('\n').unwrap();
     assert_eq!(
-        (missing.code, missing.stderr.as_str()),
+        (missing.code, error),
         (
             1,
             &*format!(

@@ -11,7 +11,8 @@ kafka-topics --list
 kafka-topics --create --topic a.b --partitions 2 --replication-factor 1 --config retention.ms=5 --config cleanup.policy=compact,delete --config=segment.ms=7777
 kafka-topics --create --topic a.b
 kafka-topics --create --topic a.b --if-not-exists
-kafka-topics -create --topic=orders --replication 1
+kafka-topics -create --topic=orders
+kafka-topics --create --topic abbreviated --replication 1
 kafka-topics --create --topic a/b
 kafka-topics --create --topic c --config unknown=1
 kafka-topics --create

@@ -49,6 +49,8 @@ fn three_voters_are_one_cluster_that_survives_the_loss_of_each_and_a_restart_of_
     }
 
     services.ok("kill $(pid 1) $(pid 2) $(pid 3) && wait $(pid 1) && wait $(pid 2) && wait $(pid 3)");
+    // A start with wrong settings is refused, and leaves nothing in the way.
+    services.ok(&format!("(export {ONE_VOTER}; up 1; ! wait $(pid 1))"));
     services.ok("up 1; up 2; up 3; healthy 2");
     let consumer = "kafka-console-consumer --bootstrap-server kafka2:9092 --topic orders --from-beginning --max-messages 3";
     services.ok(&format!(r#"test "$({consumer} | xargs)" = '1 2 3'"#));
@@ -66,7 +68,7 @@ fn brokers_use_a_node_that_is_only_a_controller_and_that_ends_with_its_etcd() {
 #[test]
 fn broker_refuses_a_new_cluster_that_has_the_id_of_its_own() {
     let Some(mut services) = start(ONE_VOTER) else { return };
-    services.ok("up 1 controller; up 2 broker; healthy 2 && ketcd topic create old -b kafka2");
+    services.ok("up 1 controller; up 2 broker; healthy 2 && echo a | ketcd topic produce old -b kafka2");
     services.ok("kill $(pid 2) && wait $(pid 2) && crash 1 && rm -r /data1");
 
     // The revision of the new etcd passes the one that broker 2 has seen.
@@ -162,4 +164,13 @@ fn broker_and_tools_log_in_by_the_jaas_file_of_kafka_opts() {
     let list = "kafka-topics --list --bootstrap-server localhost:9092 --command-config client";
     services.ok(list);
     services.ok(&format!("sed -i s/password=one/password=two/ /jaas && ! {list}"));
+}
+
+#[test]
+fn broker_of_bitnami_starts_with_sasl_and_only_the_users_of_clients() {
+    let variables = "KAFKA_CLIENT_USERS=a,b KAFKA_CLIENT_PASSWORDS=one,two KAFKA_CFG_SASL_ENABLED_MECHANISMS=PLAIN \
+        KAFKA_CFG_SASL_MECHANISM_INTER_BROKER_PROTOCOL=PLAIN KAFKA_CFG_ADVERTISED_LISTENERS=SASL_PLAINTEXT://localhost:9092";
+    let Some(mut services) = start(variables) else { return };
+    services.exec("/etc/kafka/docker/run &", "Kafka Server started");
+    services.ok("ketcd topic list -X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=PLAIN -X sasl.username=b -X sasl.password=two");
 }

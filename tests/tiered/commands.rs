@@ -80,8 +80,9 @@ fn apply_without_permissions_on_the_cluster_leaves_the_retention_of_the_topic() 
     run(2, &[authorizer, "etcd.insecure=true", "allow.everyone.if.no.acl.found=true"], async |tiered| {
         tiered.command("topic create t -p 1 -r 1 -c retention.ms=365d").ok();
         tiered
-            .command("acl add --user * --cluster --operation describe,describe-configs,cluster-action")
+            .command("acl add --user * --cluster --operation alter,describe,describe-configs,cluster-action")
             .ok();
+        tiered.command("acl add --user * --cluster --operation alter --deny").ok();
 
         for rest in [
             "{partitions: 2, replicas: 2, config: {}}",

@@ -40,6 +40,11 @@ pub enum FetchError {
     /// An operator has to act.
     #[error("{0}")]
     Permanent(String),
+    /// The content tells whether the server itself has responded, or a proxy that does not find it.
+    #[error("status 404 Not Found")]
+    NotFound { content: Vec<u8> },
+    #[error("the response has more than {BYTES_MAX} bytes")]
+    TooLarge,
 }
 
 impl FetchError {
@@ -234,7 +239,7 @@ async fn outcome_of(mut response: Response) -> Result<FetchOutcome, FetchError> 
     {
         return Ok(FetchOutcome::Redirect(String::from_utf8_lossy(location.as_bytes()).into_owned()));
     }
-    if !status.is_success() {
+    if !status.is_success() && status != StatusCode::NOT_FOUND {
         return Err(FetchError::of_status(status));
     }
 
@@ -244,10 +249,14 @@ async fn outcome_of(mut response: Response) -> Result<FetchOutcome, FetchError> 
     {
         content.extend_from_slice(&chunk);
         if content.len() > BYTES_MAX {
-            return Err(FetchError::Permanent(format!("the response has more than {BYTES_MAX} bytes")));
+            return Err(FetchError::TooLarge);
         }
     }
-    Ok(FetchOutcome::Content(content))
+    if status.is_success() {
+        Ok(FetchOutcome::Content(content))
+    } else {
+        Err(FetchError::NotFound { content })
+    }
 }
 
 /// The target of a redirect. It never leaves HTTPS: anyone on the way could then supply the keys.

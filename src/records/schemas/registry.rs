@@ -189,26 +189,27 @@ impl Registry {
         let late = |_| Err(FetchError::Temporary(format!("no response within {:?}", self.timeout)));
         let body = tokio::time::timeout(self.timeout, self.client.get(&url)).await.unwrap_or_else(late);
 
-        body.map_err(|error| match error {
-            FetchError::Temporary(reason) => {
-                Cause::Outage.error(format!("the schema registry is not available: {}", short(&reason)))
-            }
-            FetchError::Permanent(reason) => {
-                cause_of(&reason).error(short(&format!("{reason} (GET /{path})")))
-            }
+        body.map_err(|error| match cause_of(&error) {
+            Cause::Outage => Cause::Outage
+                .error(format!("the schema registry is not available: {}", short(&error.to_string()))),
+            cause => cause.error(short(&format!("{error} (GET /{path})"))),
         })
     }
 }
 
-/// The HTTP client tells its permanent errors apart only by their text.
-fn cause_of(reason: &str) -> Cause {
-    if reason.starts_with("status 404") {
-        Cause::NotFound
-    } else if reason.starts_with("the response has more than") {
-        Cause::Data
-    } else {
-        Cause::Refused
+fn cause_of(error: &FetchError) -> Cause {
+    match error {
+        FetchError::Temporary(_) => Cause::Outage,
+        FetchError::NotFound { content } if is_page_of_proxy(content) => Cause::Outage,
+        FetchError::NotFound { .. } => Cause::NotFound,
+        FetchError::TooLarge => Cause::Data,
+        FetchError::Permanent(_) => Cause::Refused,
     }
+}
+
+/// Registries describe their errors in JSON.
+fn is_page_of_proxy(content: &[u8]) -> bool {
+    content.trim_ascii_start().first().is_some_and(|first| *first != b'{')
 }
 
 /// Records outlive a version that was soft-deleted.

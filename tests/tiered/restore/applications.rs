@@ -222,6 +222,25 @@ fn log_that_has_lost_the_end_of_a_transaction_is_replaced_by_its_backup_on_all_r
 }
 
 #[test]
+fn single_replica_gets_its_backup_in_the_place_of_the_offsets_that_it_would_skip() {
+    run(1, &[], async |tiered| {
+        let schemas = create_schemas(tiered).await;
+        write_keyed(&schemas, 0, 0).await;
+        until_announced(tiered, &["_schemas-0: its backup, up to offset 0"]);
+        tiered.bucket.refuse();
+        write_keyed(&schemas, 1, 1).await;
+
+        tiered.cluster.stop(1);
+        tiered.bucket.heal();
+        std::fs::remove_dir_all(tiered.cluster.data_of(1).join("_schemas-0")).unwrap();
+        tiered.cluster.restart(1).await;
+
+        write_keyed(&schemas, 2, 2).await;
+        assert_eq!(tiered.consume(SCHEMAS), [0, 2]);
+    });
+}
+
+#[test]
 fn pause_after_a_large_backup_does_not_hold_back_another_partition() {
     run(1, &["remote.storage.backup.topics=t,_schemas"], async |tiered| {
         let large = tiered

@@ -166,3 +166,10 @@ async fn references_are_fetched_at_the_same_time() {
     let both = support::in_time(async { tokio::join!(shown(&decoder, 1, &[2]), respond_when_all_wait) });
     assert_eq!(both.await.0.unwrap(), "1");
 }
+
+#[tokio::test]
+async fn page_of_a_proxy_is_an_outage_and_no_unknown_id() {
+    let registry = MockRegistry::start().await;
+    registry.set("/schemas/ids/1", "404 Not Found", "404 page not found");
+    assert_refused(shown(&registry.decoder(), 1, b"1").await, "is not available");
+}

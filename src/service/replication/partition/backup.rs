@@ -1,6 +1,7 @@
 //! A partition whose log is part of the backup in the bucket ([`crate::tier::log_backup`]).
 
 use std::io;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use ketcd_base::info;
 
 use super::transition::RoleTransition;
 use super::{Applied, Partition, Role};
-use crate::log::{AppendError, Unusable};
+use crate::log::{AppendError, Missing, Unusable};
 use crate::tier::log_backup::{LogBackup, LogRestore};
 use crate::types::{LeaderEpoch, MaybeFuture, Offset};
 
@@ -48,24 +49,44 @@ impl Partition {
         self.log.settled().await?;
 
         let log_end = self.log.log_end_offset();
+        // A single replica covers the offsets that it has lost with empty batches.
+        let lost_from =
+            if self.has_new_loss.load(Ordering::Relaxed) { self.lost().map(|lost| lost.from) } else { None };
+        let records_end = lost_from.unwrap_or(log_end);
+
         let download = self.download(&restore, &start);
-        let backup = if log_end < restore.end || log_end == Offset::ZERO {
+        let backup = if log_end < restore.end || log_end == Offset::ZERO || lost_from.is_some() {
             download.await
         } else if restore.is_rehearsal() {
             None
         } else {
             tokio::time::timeout(COMPARISON_TIMEOUT, download).await.ok().flatten()
         };
+        let Some(backup) = backup.filter(|backup| backup.end() > records_end) else { return Ok(()) };
 
-        let Some(backup) = backup.filter(|backup| backup.end() > log_end) else { return Ok(()) };
         // What is left of a log may have records that were never committed, and transactions whose ends are lost.
-        if log_end >= restore.end && log_end > Offset::ZERO {
-            self.set_aside_before_role(&start).await?;
+        if log_end > Offset::ZERO && (log_end >= restore.end || lost_from.is_some()) {
+            self.while_starting(&start, |_| self.log.set_aside(Offset::ZERO)).await?;
         }
         self.append_before_role(&backup, &start).await.map_err(|error| match error {
             AppendError::Unusable(unusable) => unusable,
             other => Unusable::Io(Arc::new(io::Error::other(other.to_string()))),
-        })
+        })?;
+
+        self.note_recovered(backup.end());
+        if backup.end() < log_end {
+            self.while_starting(&start, |epoch| self.log.skip_to(log_end, epoch)).await?;
+        }
+        Ok(())
+    }
+
+    fn note_recovered(&self, end: Offset) {
+        let mut lost = self.lost.lock();
+        if let Some(missing) = lost.take_if(|missing| !missing.is_empty())
+            && missing.to > end
+        {
+            *lost = Some(Missing { from: missing.from.max(end), to: missing.to });
+        }
     }
 
     /// Tries until the role ends.
@@ -82,9 +103,14 @@ impl Partition {
         self.starting().is_some_and(|present| Arc::as_ptr(&present) == start.as_ptr())
     }
 
-    fn set_aside_before_role(&self, start: &Weak<RoleTransition>) -> MaybeFuture<Result<(), Unusable>> {
-        let _role = self.assigned.read();
-        if self.is_starting(start) { self.log.set_aside(Offset::ZERO) } else { MaybeFuture::Ready(Ok(())) }
+    /// Changes the log, if the role is still to begin.
+    fn while_starting(
+        &self,
+        start: &Weak<RoleTransition>,
+        change: impl FnOnce(LeaderEpoch) -> MaybeFuture<Result<(), Unusable>>,
+    ) -> MaybeFuture<Result<(), Unusable>> {
+        let assigned = self.assigned.read();
+        if self.is_starting(start) { change(assigned.role.epoch()) } else { MaybeFuture::Ready(Ok(())) }
     }
 
     /// The log queues the batches under the lock of the role (rule L11).

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::settings::Settings;
 use crate::admin::{Error, Outcome};
+use crate::cli::terminal::output::message;
 use crate::config::{LoadOptions, Mode};
 use crate::security::client::BearerSettings;
 use crate::security::http::HttpClient;
@@ -68,7 +69,7 @@ impl Sources<'_> {
     fn with_password(&self, mechanism: Mechanism) -> Outcome<Login> {
         if self.get(&[], &["tokenauth"]) == Some("true") {
             return Err(Error::invalid(
-                "sasl.jaas.config has tokenauth=true, but delegation tokens are not supported",
+                "sasl.jaas.config has tokenauth=true, but commands cannot use delegation tokens",
             ));
         }
 
@@ -118,6 +119,10 @@ impl Sources<'_> {
         if login.is_none() && !url.starts_with("file:") {
             return Err(Error::invalid("the client's id or secret is missing: of OAuth's grants, only client credentials are supported")
                 .help("set sasl.oauthbearer.client.id and sasl.oauthbearer.client.secret, or clientId and clientSecret in sasl.jaas.config"));
+        }
+
+        if self.get(&[], &["oauth.audience"]).is_some() {
+            message!("warning: oauth.audience is not sent to the token endpoint");
         }
 
         let http = HttpClient {

@@ -77,8 +77,7 @@ async fn run_until_signal(tool: Tool) -> Outcome {
 
 /// `None` after `--help` and `--version`.
 fn parse(arguments: &[OsString]) -> Outcome<Option<Tool>> {
-    let tools =
-        clap::Command::new("kafka-tool").multicall(true).subcommand_required(true).infer_long_args(true);
+    let tools = clap::Command::new("kafka-tool").multicall(true).subcommand_required(true);
     let mut tools =
         Tool::augment_subcommands(tools).mut_subcommands(|tool| tool.version(env!("CARGO_PKG_VERSION")));
 

@@ -26,6 +26,8 @@ use crate::embedded_etcd;
 use crate::node::Node;
 use crate::sys::files::read::exists;
 
+/// In the first log directory.
+const ETCD_FOLDER: &str = "etcd";
 const FLAG: &str = "--kafka-image";
 const ENDPOINTS_VARIABLE: &str = "KETCD_ETCD_ENDPOINTS";
 /// How often a container says that it waits for etcd.
@@ -100,7 +102,8 @@ fn data_directory(settings: &Settings) -> PathBuf {
 /// One that was copied to another etcd counts too: the broker then asks for that etcd.
 fn has_embedded_store(data: &Path) -> bool {
     let names = [embedded_etcd::FILE_NAME, embedded_etcd::COPYING_FILE_NAME, embedded_etcd::COPIED_FILE_NAME];
-    names.iter().any(|name| exists(&data.join(name)))
+    // One beside the data of etcd is left of a start that was refused.
+    names.iter().any(|name| exists(&data.join(name))) && !exists(&data.join(ETCD_FOLDER))
 }
 
 fn with_endpoints(mut options: LoadOptions, endpoints: Option<String>) -> LoadOptions {
@@ -116,7 +119,7 @@ async fn prepare_etcd(
     etcd: &mut Option<Etcd>,
 ) -> Outcome {
     if let Some(member) = member {
-        let data = data_directory(settings).join("etcd");
+        let data = data_directory(settings).join(ETCD_FOLDER);
         *etcd = Some(Etcd::start(quorum, member, &data, settings.text("cluster.id")).await?);
     }
 

@@ -227,7 +227,7 @@ impl Container {
 
     /// What follows the name of that listener and a colon in the list `key`.
     fn of_controller_listener(&self, key: &str) -> Option<String> {
-        self.settings.list(key).iter().find_map(|entry| {
+        self.settings.get(key)?.value.to_text().split(',').find_map(|entry| {
             let (name, rest) = entry.split_once(':')?;
             name.trim().eq_ignore_ascii_case(&self.controller_listener_name()).then(|| rest.to_owned())
         })
