@@ -200,16 +200,18 @@ impl Registry {
 fn cause_of(error: &FetchError) -> Cause {
     match error {
         FetchError::Temporary(_) => Cause::Outage,
-        FetchError::NotFound { content } if is_page_of_proxy(content) => Cause::Outage,
+        FetchError::NotFound { content } if is_wrong_server(content) => Cause::Outage,
         FetchError::NotFound { .. } => Cause::NotFound,
         FetchError::TooLarge => Cause::Data,
         FetchError::Permanent(_) => Cause::Refused,
     }
 }
 
-/// Registries describe their errors in JSON.
-fn is_page_of_proxy(content: &[u8]) -> bool {
-    content.trim_ascii_start().first().is_some_and(|first| *first != b'{')
+/// A registry says what it lacks by a code such as 40403. Another text comes from a proxy, or from a wrong path.
+fn is_wrong_server(content: &[u8]) -> bool {
+    let Ok(error) = serde_json::from_slice::<serde_json::Value>(content) else { return !content.is_empty() };
+    let code = error.get("error_code").and_then(serde_json::Value::as_u64);
+    error.get("message").is_some() && code.is_none_or(|code| code == 404)
 }
 
 /// Records outlive a version that was soft-deleted.

@@ -170,6 +170,13 @@ async fn references_are_fetched_at_the_same_time() {
 #[tokio::test]
 async fn page_of_a_proxy_is_an_outage_and_no_unknown_id() {
     let registry = MockRegistry::start().await;
-    registry.set("/schemas/ids/1", "404 Not Found", "404 page not found");
-    assert_refused(shown(&registry.decoder(), 1, b"1").await, "is not available");
+    for (content, cause) in [
+        ("404 page not found", "is not available"),
+        (r#"{"message":"no Route"}"#, "is not available"),
+        (r#"{"error_code":404,"message":"HTTP 404 Not Found"}"#, "is not available"),
+        (r#"{"error_code":40403,"message":"Schema 1 not found"}"#, "GET /schemas/ids/1"),
+    ] {
+        registry.set("/schemas/ids/1", "404 Not Found", content);
+        assert_refused(shown(&registry.decoder(), 1, b"1").await, cause);
+    }
 }
