@@ -98,6 +98,26 @@ fn consumer_reads_a_partition_again_that_had_no_leader_for_a_while() {
 }
 
 #[test]
+fn consumer_goes_on_without_its_only_bootstrap_broker() {
+    let Some(mut services) =
+        start(&format!("{ONE_VOTER} KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR=2 KAFKA_MIN_INSYNC_REPLICAS=1"))
+    else {
+        return;
+    };
+    services.ok("up 1 controller; up 2 broker; up 3 broker; cub kafka-ready 2 120 -b kafka2:9092 && export KETCD_BROKERS=kafka2");
+    services.ok("ketcd topic create t -p 2 -r 2 && echo first | ketcd topic produce t");
+    services.exec(r"ketcd topic consume t -b kafka3 -g g --from start -f 'got %s\n' &", "got first");
+
+    services.ok("healthy 2 && kill $(pid 3) && wait $(pid 3)");
+    for partition in 0..2 {
+        services.exec(
+            &format!("echo {partition} | ketcd topic produce t -p {partition}"),
+            &format!("got {partition}"),
+        );
+    }
+}
+
+#[test]
 fn volume_of_bitnami_has_the_settings_and_gets_the_records() {
     let Some(mut services) = start("") else { return };
     services.ok("mkdir /bitnami && mount -t tmpfs volume /bitnami && mkdir -p /bitnami/kafka/config");
@@ -134,7 +154,7 @@ fn server_starts_with_overrides_and_health_checks_need_no_advertised_address() {
     else {
         return;
     };
-    services.ok("echo listeners=PLAINTEXT://:9092 >file; kafka-server-start.sh file --override num.partitions=5 --override=unknown.key=1 &");
+    services.ok("echo listeners=PLAINTEXT://:9092 >file; echo log.dir=/own >>file; kafka-server-start.sh file --override num.partitions=5 --override=unknown.key=1 &");
 
     for check in [
         "kafka-topics -list --bootstrap-server=PLAINTEXT://localhost:9092 '||' exit 1",
@@ -143,6 +163,7 @@ fn server_starts_with_overrides_and_health_checks_need_no_advertised_address() {
         "kafka-cluster.sh cluster-id --bootstrap-server localhost:9092 | grep -x \"Cluster ID: $CLUSTER_ID\"",
         "kafka-broker-api-versions --bootstrap-server localhost:9092",
         "kafka-configs --bootstrap-server localhost:9092 --alter --entity-type users --entity-name a --add-config 'SCRAM-SHA-256=[password=b]'",
+        "ls /own/meta.properties",
         "! cub kafka-ready -b localhost:9092 2 0",
         "kafka-topics --bootstrap-server localhost:9092 --describe --under-replicated-partitions 2>&1 | grep 'ketcd cluster health'",
     ] {
@@ -168,7 +189,7 @@ fn broker_and_tools_log_in_by_the_jaas_file_of_kafka_opts() {
 
 #[test]
 fn broker_of_bitnami_starts_with_sasl_and_only_the_users_of_clients() {
-    let variables = "KAFKA_CLIENT_USERS=a,b KAFKA_CLIENT_PASSWORDS=one,two KAFKA_CFG_SASL_ENABLED_MECHANISMS=PLAIN \
+    let variables = "KAFKA_CLIENT_USERS=a;b KAFKA_CLIENT_PASSWORDS=one;two KAFKA_CFG_SASL_ENABLED_MECHANISMS=PLAIN \
         KAFKA_CFG_SASL_MECHANISM_INTER_BROKER_PROTOCOL=PLAIN KAFKA_CFG_ADVERTISED_LISTENERS=SASL_PLAINTEXT://localhost:9092";
     let Some(mut services) = start(variables) else { return };
     services.exec("/etc/kafka/docker/run &", "Kafka Server started");

@@ -86,6 +86,13 @@ impl LogBackup {
         last.and_then(|(header, _)| Offset::new(header.next_offset())).unwrap_or_default()
     }
 
+    pub fn latest_epoch(&self) -> i32 {
+        let epochs = batch::split(&self.batches)
+            .map_while(Result::ok)
+            .map(|(header, _)| header.partition_leader_epoch);
+        epochs.max().unwrap_or_default()
+    }
+
     /// What the leader of `epoch` appends to a log that ends at `log_end`. Followers accept no gap among uncommitted offsets.
     pub fn batches_from(&self, log_end: Offset, epoch: LeaderEpoch) -> Bytes {
         let mut missing = Vec::new();

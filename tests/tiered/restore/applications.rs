@@ -162,14 +162,15 @@ fn log_that_was_lost_with_its_disk_gets_its_backup_without_a_restore() {
     });
 }
 
-/// Afterwards no broker runs. Broker 1 has the first of two records, and the backup has both.
-async fn lose_second_schema(tiered: &mut Tiered) -> Partition {
+/// Afterwards no broker runs. Broker 1 has the first of three records, and the backup has all.
+async fn lose_later_schemas(tiered: &mut Tiered) -> Partition {
     let schemas = create_schemas(tiered).await;
     schemas.configure(&[("unclean.leader.election.enable", "true")]).await;
     write_keyed(&schemas, 0, 0).await;
     tiered.cluster.stop(1);
     write_keyed(&schemas, 1, 1).await;
-    until_announced(tiered, &["_schemas-0: its backup, up to offset 1"]);
+    write_keyed(&schemas, 2, 2).await;
+    until_announced(tiered, &["_schemas-0: its backup, up to offset 2"]);
 
     tiered.cluster.stop(2);
     std::fs::remove_dir_all(tiered.cluster.data_of(2)).unwrap();
@@ -179,11 +180,11 @@ async fn lose_second_schema(tiered: &mut Tiered) -> Partition {
 #[test]
 fn log_that_has_lost_its_end_gets_it_from_its_backup_before_it_serves() {
     run(2, &[], async |tiered| {
-        let schemas = lose_second_schema(tiered).await;
+        let schemas = lose_later_schemas(tiered).await;
         tiered.cluster.restart(1).await;
 
-        write_keyed(&schemas, 2, 2).await;
-        schemas.assert_has(0..3).await;
+        write_keyed(&schemas, 3, 3).await;
+        schemas.assert_has(0..4).await;
     });
 }
 
@@ -241,6 +242,26 @@ fn single_replica_gets_its_backup_in_the_place_of_the_offsets_that_it_would_skip
 }
 
 #[test]
+fn backup_does_not_replace_records_that_were_acknowledged_while_the_store_was_away() {
+    run(2, &[], async |tiered| {
+        let schemas = lose_later_schemas(tiered).await;
+        tiered.bucket.refuse();
+        tiered.cluster.restart(1).await;
+        write_keyed(&schemas, 9, 1).await;
+        tiered.cluster.restart(2).await;
+        tiered.cluster.until_in_sync(SCHEMAS).await;
+
+        // The broker that stops first comes back first, so the election is unclean.
+        tiered.cluster.stop(1);
+        tiered.cluster.stop(2);
+        tiered.bucket.heal();
+        tiered.cluster.restart(1).await;
+        tiered.until_warning("remote_backup_incomplete");
+        assert_eq!(tiered.consume(SCHEMAS), [0, 1]);
+    });
+}
+
+#[test]
 fn pause_after_a_large_backup_does_not_hold_back_another_partition() {
     run(1, &["remote.storage.backup.topics=t,_schemas"], async |tiered| {
         let large = tiered
@@ -261,7 +282,7 @@ fn pause_after_a_large_backup_does_not_hold_back_another_partition() {
 #[test]
 fn log_that_has_lost_its_end_does_not_replace_its_backup() {
     run(2, &[], async |tiered| {
-        let schemas = lose_second_schema(tiered).await;
+        let schemas = lose_later_schemas(tiered).await;
         tiered.bucket.refuse();
         tiered.cluster.restart(1).await;
         schemas.until_offset(END, 1).await;
@@ -273,7 +294,7 @@ fn log_that_has_lost_its_end_does_not_replace_its_backup() {
         for id in [1, 2] {
             tiered.cluster.restart(id).await;
         }
-        schemas.assert_has(0..2).await;
+        schemas.assert_has(0..3).await;
     });
 }
 

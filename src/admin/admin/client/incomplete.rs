@@ -109,11 +109,7 @@ impl Cluster {
                 Some(peer) => peer,
                 None => self.open(id).await?,
             };
-            let response = peer.call(&MetadataRequest::default().with_topics(Some(Vec::new()))).await?;
-            if response.cluster_id != self.metadata.cluster_id {
-                let cause = format!("{} belongs to another cluster", peer.address());
-                return Err(Error::new(ErrorKind::Unreachable, cause));
-            }
+            self.check_cluster_id(&mut peer).await?;
             Ok(peer)
         };
 

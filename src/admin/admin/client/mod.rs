@@ -23,7 +23,7 @@ use self::offsets::Isolation;
 use crate::admin::prelude::*;
 use crate::broker::Broker;
 use crate::broker::auth::permissions::Permissions;
-use crate::client::{BrokerConn, Request, StrBytes, WEB_UI_CLIENT_ID};
+use crate::client::{BrokerConn, Request, StrBytes, WEB_UI_CLIENT_ID, with_port};
 use crate::handlers::dispatch::in_process;
 use crate::security::Secret;
 use crate::security::authorizer::{Operation, ResourceType};
@@ -120,8 +120,36 @@ impl Cluster {
     /// New connections to the same cluster.
     pub async fn connect_again(&mut self) -> Outcome<&mut Self> {
         self.peers.clear();
-        self.first = connect_to_any(&self.security, &self.bootstrap, self.timeout).await?;
+        self.replace_first().await?;
         Ok(self)
+    }
+
+    /// Connects to a broker of the bootstrap list, or else to one of the last metadata.
+    async fn replace_first(&mut self) -> Outcome {
+        let mut addresses = self.bootstrap.clone();
+        // A user of the web UI must not get a connection with the broker's credentials.
+        if self.own.is_none() {
+            addresses.extend(self.metadata.brokers.iter().map(address_of));
+        }
+        let mut first = connect_to_any(&self.security, &addresses, self.timeout).await?;
+
+        if !self.bootstrap.iter().any(|named| with_port(named) == first.address()) {
+            self.check_cluster_id(&mut first).await?;
+        }
+        self.first = first;
+        Ok(())
+    }
+
+    /// An advertised address may lead to another cluster from here.
+    async fn check_cluster_id(&self, peer: &mut BrokerConn) -> Outcome {
+        let response = peer.call(&MetadataRequest::default().with_topics(Some(Vec::new()))).await?;
+        if response.cluster_id != self.metadata.cluster_id {
+            return Err(Error::new(
+                ErrorKind::Unreachable,
+                format!("{} belongs to another cluster", peer.address()),
+            ));
+        }
+        Ok(())
     }
 
     /// The timeout in milliseconds, for requests that carry a timeout.
@@ -250,9 +278,7 @@ impl Cluster {
                 Ok(metadata) => metadata,
                 Err(error) if error.is_unreachable() => {
                     // The bootstrap broker may be down while others are up.
-                    self.first = connect_to_any(&self.security, &self.bootstrap, self.timeout)
-                        .await
-                        .map_err(|_| error)?;
+                    self.replace_first().await.map_err(|_| error)?;
                     self.first.call_at(&request, version).await?
                 }
                 Err(error) => return Err(error.into()),

@@ -66,6 +66,9 @@ impl Partition {
 
         // What is left of a log may have records that were never committed, and transactions whose ends are lost.
         if log_end > Offset::ZERO && (log_end >= restore.end || lost_from.is_some()) {
+            if lost_from.is_none() && self.has_records_later_than(&backup) {
+                return Ok(());
+            }
             self.while_starting(&start, |_| self.log.set_aside(Offset::ZERO)).await?;
         }
         self.append_before_role(&backup, &start).await.map_err(|error| match error {
@@ -78,6 +81,12 @@ impl Partition {
             self.while_starting(&start, |epoch| self.log.skip_to(log_end, epoch)).await?;
         }
         Ok(())
+    }
+
+    /// Such records were acknowledged while the store was away. Only an operator can choose between them and the backup.
+    fn has_records_later_than(&self, backup: &LogBackup) -> bool {
+        let last = Offset::new(self.log.log_end_offset().get() - 1);
+        last.and_then(|last| self.log.epoch_of(last)).is_some_and(|epoch| epoch.get() > backup.latest_epoch())
     }
 
     fn note_recovered(&self, end: Offset) {
