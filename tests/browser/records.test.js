@@ -136,7 +136,9 @@ test("records are decoded with the schemas of a registry, and found by a field",
     { name: "id", type: "long" },
   ];
   const schema = JSON.stringify({ schema: JSON.stringify({ type: "record", name: "Customer", fields }) });
-  const registry = createServer(({ url }, response) => response.writeHead(url?.startsWith("/schemas/ids/1") ? 200 : 404).end(schema));
+  const registry = createServer(({ url }, response) =>
+    url?.startsWith("/schemas/ids/1") ? response.end(schema) : response.writeHead(404).end(),
+  );
   t.after(() => registry.close().closeAllConnections());
   await once(registry.listen(0, "127.0.0.1"), "listening");
   const { port } = /** @type {import("node:net").AddressInfo} */ (registry.address());

@@ -8,7 +8,9 @@ import { dev, isReadable, open, sees } from "./harness.js";
 const schema = JSON.stringify({ type: "record", name: "Order", fields: [{ name: "id", type: "long" }] });
 const registry = createServer(({ url = "" }, response) => {
   const isKnown = /ids\/1$|guids|orders-value|shop\.Order/.test(url);
-  response.writeHead(isKnown ? 200 : url.includes("locked") ? 403 : 404).end(JSON.stringify({ id: 1, schema }));
+  response
+    .writeHead(isKnown ? 200 : url.includes("locked") ? 403 : 404)
+    .end(JSON.stringify(isKnown ? { id: 1, schema } : { error_code: 40401 }));
 });
 after(() => registry.close().closeAllConnections());
 await once(registry.listen(0, "127.0.0.1"), "listening");

@@ -27,7 +27,12 @@ impl Setup {
             let schema =
                 json!({ "type": "record", "name": "R", "fields": [{ "name": "id", "type": "int" }] });
             let status = if uri.path().contains("t-key") { StatusCode::NOT_FOUND } else { *shared.lock() };
-            std::future::ready((status, json!({ "id": 1, "schema": schema.to_string() }).to_string()))
+            let body = if status.is_success() {
+                json!({ "id": 1, "schema": schema.to_string() })
+            } else {
+                json!({ "error_code": 40401 })
+            };
+            std::future::ready((status, body.to_string()))
         };
 
         let runtime = Runtime::new().unwrap();

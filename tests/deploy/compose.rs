@@ -124,7 +124,7 @@ fn volume_of_bitnami_has_the_settings_and_gets_the_records() {
     // This is also the default of the admin port.
     services.ok("echo listeners=PLAINTEXT://localhost:9192 >/bitnami/kafka/config/server.properties");
 
-    services.ok("env -u KETCD_ADMIN_LISTEN /etc/kafka/docker/run &");
+    services.ok("env -u KETCD_ADMIN_LISTEN KAFKA_LOG_DIR=/tmp/text /etc/kafka/docker/run &");
     services.ok("echo a | kafka-console-producer --bootstrap-server localhost:9192 --topic t && ls /bitnami/kafka/data/t-0");
 }
 
@@ -154,7 +154,7 @@ fn server_starts_with_overrides_and_health_checks_need_no_advertised_address() {
     else {
         return;
     };
-    services.ok("echo listeners=PLAINTEXT://:9092 >file; echo log.dir=/own >>file; kafka-server-start.sh file --override num.partitions=5 --override=unknown.key=1 &");
+    services.ok("echo listeners=PLAINTEXT://:9092 >file; echo log.dir /own >>file; kafka-server-start.sh file --override num.partitions=5 --override=unknown.key=1 &");
 
     for check in [
         "kafka-topics -list --bootstrap-server=PLAINTEXT://localhost:9092 '||' exit 1",
@@ -189,7 +189,7 @@ fn broker_and_tools_log_in_by_the_jaas_file_of_kafka_opts() {
 
 #[test]
 fn broker_of_bitnami_starts_with_sasl_and_only_the_users_of_clients() {
-    let variables = "KAFKA_CLIENT_USERS=a;b KAFKA_CLIENT_PASSWORDS=one;two KAFKA_CFG_SASL_ENABLED_MECHANISMS=PLAIN \
+    let variables = "KAFKA_CLIENT_USERS=a;b KAFKA_CLIENT_PASSWORDS=one;two \
         KAFKA_CFG_SASL_MECHANISM_INTER_BROKER_PROTOCOL=PLAIN KAFKA_CFG_ADVERTISED_LISTENERS=SASL_PLAINTEXT://localhost:9092";
     let Some(mut services) = start(variables) else { return };
     services.exec("/etc/kafka/docker/run &", "Kafka Server started");

@@ -211,7 +211,7 @@ fn cause_of(error: &FetchError) -> Cause {
 fn is_wrong_server(content: &[u8]) -> bool {
     let Ok(error) = serde_json::from_slice::<serde_json::Value>(content) else { return !content.is_empty() };
     let code = error.get("error_code").and_then(serde_json::Value::as_u64);
-    error.get("message").is_some() && code.is_none_or(|code| code == 404)
+    code.is_none_or(|code| code == 404)
 }
 
 /// Records outlive a version that was soft-deleted.

@@ -172,7 +172,7 @@ async fn page_of_a_proxy_is_an_outage_and_no_unknown_id() {
     let registry = MockRegistry::start().await;
     for (content, cause) in [
         ("404 page not found", "is not available"),
-        (r#"{"message":"no Route"}"#, "is not available"),
+        (r#"{"detail":"no route"}"#, "is not available"),
         (r#"{"error_code":404,"message":"HTTP 404 Not Found"}"#, "is not available"),
         (r#"{"error_code":40403,"message":"Schema 1 not found"}"#, "GET /schemas/ids/1"),
     ] {
