@@ -28,7 +28,7 @@ pub fn client_settings(cluster: &Cluster, prefix: &str) -> String {
 }
 
 /// Kills each broker in turn, so every leader and coordinator fails once. The application has the first batch of numbers, and gets more
-/// from `write` just before and after each kill. It must copy them to `topic` while the broker is away.
+/// from `write` just before and after each kill. It must copy them to `topic` while the broker is down.
 pub async fn assert_copied_once_through_kills(
     cluster: &mut Cluster,
     topic: &str,

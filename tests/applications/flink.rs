@@ -24,7 +24,7 @@ async fn sink_writes_each_record_once_although_brokers_are_killed_and_the_job_fa
     let temporary = format!("-Djava.io.tmpdir={}", folder.path().display());
     let logging = "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn";
     let settings = brokers::client_settings(&cluster, "");
-    // The job gets this number while the first broker is away.
+    // The job gets this number while the first broker is down.
     let failing = (3 * BATCH - 1).to_string();
     let job =
         Java::Flink.spawn("Flink", &[&temporary, logging, "Copy", &settings, "numbers", "copies", &failing]);

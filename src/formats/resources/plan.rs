@@ -87,6 +87,10 @@ impl Change {
         Self { error: Some(why), step: Step::None, ..self }
     }
 
+    fn hold_back(&mut self, refused: &str) {
+        self.error.get_or_insert_with(|| format!("held back, because another change is refused ({refused})"));
+    }
+
     /// The name of the topic that it deletes.
     pub fn deleted_topic(&self) -> Option<&str> {
         if let Step::DeleteTopic(name, _) = &self.step { Some(name) } else { None }
@@ -108,7 +112,7 @@ impl Change {
     }
 
     /// Whether it must not be made without `other`. If a setting moves between a topic and the brokers' default, half of that would give the
-    /// topic a value that nobody has chosen for it, such as a short retention. Keys are not compared, because the refused one may be misspelt.
+    /// topic an unintended value, such as a short retention. Keys are not compared, because the refused one may be misspelt.
     fn needs(&self, other: &Self) -> bool {
         if self.is_of_broker_config() {
             return other.is_of_broker_config()
@@ -155,7 +159,9 @@ impl Change {
 fn hold_back_if_refused(changes: &mut [Change]) {
     let Some(refused) = changes.iter().find(|change| change.error.is_some()) else { return };
     let subject = refused.subject.clone();
-    hold_back(changes, &subject);
+    for change in changes {
+        change.hold_back(&subject);
+    }
 }
 
 /// Holds back the changes from `first` on that need one with an error.
@@ -165,19 +171,11 @@ pub(super) fn hold_back_dependents(changes: &mut [Change], first: usize) {
         let mut held_back = Vec::new();
         for change in changes.iter_mut().skip(first).filter(|change| change.error.is_none()) {
             if let Some(needed) = refused.iter().find(|other| change.needs(other)) {
-                hold_back(std::slice::from_mut(change), &needed.subject);
+                change.hold_back(&needed.subject);
                 held_back.push(change.clone());
             }
         }
         refused = held_back;
-    }
-}
-
-fn hold_back(changes: &mut [Change], refused: &str) {
-    for change in changes {
-        change
-            .error
-            .get_or_insert_with(|| format!("held back, because another change is refused ({refused})"));
     }
 }
 

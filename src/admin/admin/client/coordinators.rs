@@ -136,13 +136,7 @@ impl Cluster {
         };
         // Version 0 only finds the coordinators of groups.
         let request = if version >= 1 { request.with_key_type(kind as i8) } else { request };
-        let mut response = match self.first.call_at(&request, version).await {
-            Err(error) if error.is_unreachable() => {
-                self.replace_first().await.map_err(|_| error)?;
-                self.first.call_at(&request, version).await?
-            }
-            response => response?,
-        };
+        let mut response = self.ask_with_failover(&request, version).await?;
         let (found, code, message) = match response.coordinators.pop() {
             Some(found) => (found.node_id.0, found.error_code, found.error_message),
             None => (response.node_id.0, response.error_code, response.error_message),

@@ -167,6 +167,17 @@ impl Cluster {
         Ok(self.first.call(request).await?)
     }
 
+    /// As [`Cluster::ask`], for a request that may be repeated. The bootstrap broker may be down while others are up.
+    async fn ask_with_failover<R: Request>(&mut self, request: &R, version: i16) -> Outcome<R::Response> {
+        match self.first.call_at(request, version).await {
+            Err(error) if error.is_unreachable() => {
+                self.replace_first().await.map_err(|_| error)?;
+                Ok(self.first.call_at(request, version).await?)
+            }
+            response => Ok(response?),
+        }
+    }
+
     /// As [`check`], and names the bootstrap broker.
     pub fn check(&self, what: impl Display, code: i16, message: &Option<StrBytes>) -> Outcome {
         check(what, code, message.as_deref()).map_err(|error| error.at(self.address()))
@@ -274,15 +285,7 @@ impl Cluster {
             if version >= 4 {
                 request = request.with_allow_auto_topic_creation(create);
             }
-            self.metadata = match self.first.call_at(&request, version).await {
-                Ok(metadata) => metadata,
-                Err(error) if error.is_unreachable() => {
-                    // The bootstrap broker may be down while others are up.
-                    self.replace_first().await.map_err(|_| error)?;
-                    self.first.call_at(&request, version).await?
-                }
-                Err(error) => return Err(error.into()),
-            };
+            self.metadata = self.ask_with_failover(&request, version).await?;
             Ok(&self.metadata)
         })
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use self::snapshot::{BrokerProblem, ClusterSnapshot, Disk};
 use crate::admin::prelude::*;
 use crate::admin::topic::deleted::logs_to_undelete;
-use crate::admin::topic::list::is_under_replicated;
+use crate::admin::topic::in_sync::is_under_replicated;
 use crate::client::messages::metadata_response::MetadataResponsePartition;
 use crate::client::reports::{ProblemKind, Sample};
 

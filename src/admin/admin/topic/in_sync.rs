@@ -4,12 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::reassignments::running;
 use crate::admin::prelude::*;
-use crate::client::admin::configs::Resource;
+use crate::client::admin::configs::{self, Resource};
 use crate::client::admin::replicas::MIN_IN_SYNC;
 use crate::client::messages::metadata_response::MetadataResponsePartition;
-
-/// Topics in one DescribeConfigs request.
-const TOPICS_PER_REQUEST: usize = 1_000;
 
 /// What the topics with a replica that is not in sync need.
 #[derive(Debug, Clone, Default)]
@@ -62,15 +59,11 @@ async fn min_isr(
     let behind = topics.iter().filter(|topic| {
         topic.partitions.iter().any(|one| is_under_replicated(&one.replica_nodes, &one.isr_nodes))
     });
-    let names: Vec<String> = behind.map(name_of).collect();
-    let mut found = BTreeMap::new();
-    for names in names.chunks(TOPICS_PER_REQUEST) {
-        let resource = |name: &String| Resource::Topic(name.clone()).query(Some(&[MIN_IN_SYNC]));
-        let request = DescribeConfigsRequest::default().with_resources(names.iter().map(resource).collect());
-        for result in cluster.ask(&request).await?.results {
-            let value = result.configs.iter().find_map(|config| config.value.as_ref()?.parse().ok());
-            found.extend(value.map(|value| (result.resource_name.to_string(), value)));
-        }
-    }
-    Ok(found)
+    let resources: Vec<_> = behind.map(name_of).map(Resource::Topic).collect();
+
+    let described = configs::describe_each(&mut cluster.first, &resources, Some(&[MIN_IN_SYNC])).await?;
+    let readable = described
+        .into_iter()
+        .filter_map(|(name, values)| Some((name, configs::number(&values.ok()?, MIN_IN_SYNC)?)));
+    Ok(readable.collect())
 }

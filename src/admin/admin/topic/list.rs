@@ -4,13 +4,11 @@ use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
-use super::in_sync::InSyncNeeds;
+use super::in_sync::{InSyncNeeds, is_under_replicated};
 use super::usage::{Usage, UsageQuery, Usages};
 use crate::admin::prelude::*;
 use crate::client::admin::configs::{self, ConfigValue, Resource};
 use crate::types::ids::encode_uuid;
-
-pub use super::in_sync::is_under_replicated;
 
 /// What the list includes.
 #[derive(Debug, Clone, Copy)]

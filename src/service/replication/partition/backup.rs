@@ -13,7 +13,7 @@ use crate::log::{AppendError, Missing, Unusable};
 use crate::tier::log_backup::{LogBackup, LogRestore};
 use crate::types::{LeaderEpoch, MaybeFuture, Offset};
 
-/// A log with records is mostly complete, so it waits only this long for a store that is away. If it was not, health warns later.
+/// A log with records is usually complete, so its leader waits only this long for the store. If records are missing, health warns later.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Partition {
@@ -83,7 +83,7 @@ impl Partition {
         Ok(())
     }
 
-    /// Such records were acknowledged while the store was away. Only an operator can choose between them and the backup.
+    /// Such records were acknowledged while the store was unreachable. Only an operator can choose between them and the backup.
     fn has_records_later_than(&self, backup: &LogBackup) -> bool {
         let last = Offset::new(self.log.log_end_offset().get() - 1);
         last.and_then(|last| self.log.epoch_of(last)).is_some_and(|epoch| epoch.get() > backup.latest_epoch())

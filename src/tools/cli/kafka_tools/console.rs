@@ -126,7 +126,7 @@ fn key_separator<'a>(properties: &'a [(String, String)], switch: &str) -> Outcom
     Ok(has_keys.then_some(separator))
 }
 
-/// The Java client lets the broker create a missing topic, or waits until somebody else does.
+/// The Java client lets the broker create a missing topic, or waits until another client creates it.
 async fn until_topic_has_leaders(cluster: &mut Cluster, name: &str, limit: Duration) -> Outcome {
     retry(Some(limit), async || {
         for topic in &cluster.refresh(Some(&[name]), true).await?.topics {

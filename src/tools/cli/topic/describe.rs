@@ -2,7 +2,7 @@
 
 use super::tiers;
 use super::usage::UsageArgs;
-use crate::admin::topic::list::is_under_replicated;
+use crate::admin::topic::in_sync::is_under_replicated;
 use crate::cli::prelude::*;
 
 pub use crate::admin::topic::describe::{Topic, describe};

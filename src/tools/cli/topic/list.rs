@@ -5,7 +5,7 @@ use super::usage::UsageArgs;
 use crate::admin::topic::list::{ListQuery, Retention};
 use crate::cli::prelude::*;
 
-pub use crate::admin::topic::list::{ListedTopic, is_under_replicated, list};
+pub use crate::admin::topic::list::{ListedTopic, list};
 
 /// Options of `ketcd topic list`.
 #[derive(Debug, clap::Args)]

@@ -31,7 +31,7 @@ impl Writer {
                 Ok(false) => outcome = outcome.and(self.write_log(image, &partition).await),
                 Err(error) => outcome = Err(error),
             }
-            // The other partitions would each wait for a store that is away.
+            // The other partitions would each wait for an unreachable store.
             if outcome.is_err() {
                 self.storage.store.check().await?;
             }

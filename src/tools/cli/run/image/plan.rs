@@ -3,6 +3,7 @@
 use super::quorum::{Address, Quorum, Voter};
 use crate::admin::{Error, ErrorKind, Outcome};
 use crate::config::Settings;
+use crate::security::sasl::listener::SecurityProtocol;
 
 const OWN_ETCD: &str = "give the brokers an etcd in KETCD_ETCD_ENDPOINTS, as deploy/compose.yaml does";
 const ALLOW_OPEN_ETCD: &str = "on a network that you trust, set KETCD_ETCD_INSECURE=true in all containers";
@@ -123,7 +124,7 @@ impl Container {
         Plan::Single { warning: None }
     }
 
-    /// Whoever reaches an open etcd can create users and ACLs (rule X15).
+    /// Any client that reaches an open etcd can create users and ACLs (rule X15).
     fn without_open_etcd(&self, voters: usize) -> Outcome<Plan> {
         let why = "the settings ask for authentication, ACLs or a secure controller listener, but the etcd that replaces the controllers \
                    has neither TLS nor a login";
@@ -211,9 +212,8 @@ impl Container {
         let protocol = self
             .of_controller_listener("listener.security.protocol.map")
             .unwrap_or_else(|| self.controller_listener_name());
-        let is_secure = ["SSL", "SASL_PLAINTEXT", "SASL_SSL"]
-            .iter()
-            .any(|secure| protocol.trim().eq_ignore_ascii_case(secure));
+        let is_secure = SecurityProtocol::named(&protocol.trim().to_ascii_uppercase())
+            .is_some_and(|protocol| protocol.has_tls() || protocol.has_sasl());
         is_secure || self.clients_authenticate || self.settings.text("authorizer.class.name").is_some()
     }
 
