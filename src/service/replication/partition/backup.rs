@@ -16,6 +16,52 @@ use crate::types::{LeaderEpoch, MaybeFuture, Offset};
 /// A log with records is usually complete, so its leader waits only this long for the store. If records are missing, health warns later.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// A log whose replica is about to lead.
+#[derive(Clone, Copy)]
+struct LogBeforeRole {
+    end: Offset,
+    last_epoch: Option<LeaderEpoch>,
+    /// A single replica covers the offsets that it has lost with empty batches. They begin here.
+    lost_from: Option<Offset>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum BackupUse {
+    None,
+    /// The log gets the records after its end.
+    Append,
+    /// The log is set aside, and gets all records.
+    Replace,
+}
+
+impl LogBeforeRole {
+    /// `promised_end` is [`LogRestore::end`].
+    fn is_known_to_be_incomplete(self, promised_end: Offset) -> bool {
+        self.end < promised_end || self.end == Offset::ZERO || self.lost_from.is_some()
+    }
+
+    fn use_of_backup(self, backup_end: Offset, backup_epoch: i32, promised_end: Offset) -> BackupUse {
+        if backup_end <= self.lost_from.unwrap_or(self.end) {
+            return BackupUse::None;
+        }
+        if self.end == Offset::ZERO {
+            return BackupUse::Append;
+        }
+        // What is left of a log may have records that were never committed, and transactions whose ends are lost.
+        if self.lost_from.is_some() {
+            return BackupUse::Replace;
+        }
+        // An earlier leader has begun to append this backup.
+        if self.end < promised_end {
+            return BackupUse::Append;
+        }
+
+        // Later records were acknowledged while the store was unreachable. Only an operator can choose between them and the backup.
+        let has_later_records = self.last_epoch.is_some_and(|epoch| epoch.get() > backup_epoch);
+        if has_later_records { BackupUse::None } else { BackupUse::Replace }
+    }
+}
+
 impl Partition {
     /// The epoch and the last stable offset of a leader that knows all committed records.
     pub fn stable_end(&self) -> Option<(LeaderEpoch, Offset)> {
@@ -48,28 +94,21 @@ impl Partition {
     ) -> Result<(), Unusable> {
         self.log.settled().await?;
 
-        let log_end = self.log.log_end_offset();
-        // A single replica covers the offsets that it has lost with empty batches.
-        let lost_from =
-            if self.has_new_loss.load(Ordering::Relaxed) { self.lost().map(|lost| lost.from) } else { None };
-        let records_end = lost_from.unwrap_or(log_end);
-
+        let log = self.log_before_role();
         let download = self.download(&restore, &start);
-        let backup = if log_end < restore.end || log_end == Offset::ZERO || lost_from.is_some() {
+        let backup = if log.is_known_to_be_incomplete(restore.end) {
             download.await
         } else if restore.is_rehearsal() {
             None
         } else {
             tokio::time::timeout(COMPARISON_TIMEOUT, download).await.ok().flatten()
         };
-        let Some(backup) = backup.filter(|backup| backup.end() > records_end) else { return Ok(()) };
+        let Some(backup) = backup else { return Ok(()) };
 
-        // What is left of a log may have records that were never committed, and transactions whose ends are lost.
-        if log_end > Offset::ZERO && (log_end >= restore.end || lost_from.is_some()) {
-            if lost_from.is_none() && self.has_records_later_than(&backup) {
-                return Ok(());
-            }
-            self.while_starting(&start, |_| self.log.set_aside(Offset::ZERO)).await?;
+        match log.use_of_backup(backup.end(), backup.latest_epoch(), restore.end) {
+            BackupUse::None => return Ok(()),
+            BackupUse::Append => {}
+            BackupUse::Replace => self.while_starting(&start, |_| self.log.set_aside(Offset::ZERO)).await?,
         }
         self.append_before_role(&backup, &start).await.map_err(|error| match error {
             AppendError::Unusable(unusable) => unusable,
@@ -77,16 +116,20 @@ impl Partition {
         })?;
 
         self.note_recovered(backup.end());
-        if backup.end() < log_end {
-            self.while_starting(&start, |epoch| self.log.skip_to(log_end, epoch)).await?;
+        if backup.end() < log.end {
+            self.while_starting(&start, |epoch| self.log.skip_to(log.end, epoch)).await?;
         }
         Ok(())
     }
 
-    /// Such records were acknowledged while the store was unreachable. Only an operator can choose between them and the backup.
-    fn has_records_later_than(&self, backup: &LogBackup) -> bool {
-        let last = Offset::new(self.log.log_end_offset().get() - 1);
-        last.and_then(|last| self.log.epoch_of(last)).is_some_and(|epoch| epoch.get() > backup.latest_epoch())
+    fn log_before_role(&self) -> LogBeforeRole {
+        let end = self.log.log_end_offset();
+        let loss = if self.has_new_loss.load(Ordering::Relaxed) { self.lost() } else { None };
+        LogBeforeRole {
+            end,
+            last_epoch: Offset::new(end.get() - 1).and_then(|last| self.log.epoch_of(last)),
+            lost_from: loss.map(|lost| lost.from),
+        }
     }
 
     fn note_recovered(&self, end: Offset) {
@@ -137,5 +180,32 @@ impl Partition {
         let from = self.log.log_end_offset();
         info!(partition = %self.name, %from, end = %backup.end(), "the log gets the records of its backup");
         self.log.append_as_follower_and_unlock(backup.batches_from(from, epoch), epoch, assigned)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn backup_replaces_a_shorter_log_unless_that_has_later_records_or_is_its_beginning() {
+        let offset = |offset| Offset::new(offset).unwrap();
+        let log = |end, epoch| LogBeforeRole {
+            end: offset(end),
+            last_epoch: LeaderEpoch::new(epoch),
+            lost_from: None,
+        };
+        let after_loss = LogBeforeRole { lost_from: Some(offset(4)), ..log(20, 3) };
+
+        for (log, promised_end, expected) in [
+            (log(10, 2), 0, BackupUse::None),
+            (log(0, -1), 0, BackupUse::Append),
+            (log(5, 3), 10, BackupUse::Append),
+            (log(5, 2), 0, BackupUse::Replace),
+            (log(5, 3), 0, BackupUse::None),
+            (after_loss, 0, BackupUse::Replace),
+        ] {
+            assert_eq!(log.use_of_backup(offset(10), 2, offset(promised_end)), expected, "end {}", log.end);
+        }
     }
 }
