@@ -163,7 +163,7 @@ public class Agent {
                 config.put("delivery.timeout.ms", 120_000);
                 config.put("max.block.ms", 120_000);
                 config.put("linger.ms", 5);
-                stream = new Stream(config, topic, c.get("partitions").asInt());
+                stream = new Stream(config, topic, c.get("partitions").asInt(), c.path("pause_ms").asLong(1));
                 stream.start();
             }
             case "stream_status" -> stream.status(answer);

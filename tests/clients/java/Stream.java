@@ -13,14 +13,16 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
 class Stream extends Thread {
     final KafkaProducer<byte[], byte[]> producer;
     final String topic;
+    final long pauseMs;
     final AtomicLongArray sent;
     final AtomicLongArray acknowledged;
     final Queue<String> failed = new ConcurrentLinkedQueue<>();
     volatile boolean stopping;
 
-    Stream(Map<String, Object> config, String topic, int partitions) {
+    Stream(Map<String, Object> config, String topic, int partitions, long pauseMs) {
         this.producer = new KafkaProducer<>(config, new ByteArraySerializer(), new ByteArraySerializer());
         this.topic = topic;
+        this.pauseMs = pauseMs;
         this.sent = new AtomicLongArray(partitions);
         this.acknowledged = new AtomicLongArray(partitions);
         setDaemon(true);
@@ -42,8 +44,7 @@ class Stream extends Thread {
                     });
                     sent.incrementAndGet(p);
                 }
-                // A bounded pace: about two thousand records a second.
-                Thread.sleep(1, 500_000);
+                Thread.sleep(pauseMs, 500_000);
             }
             producer.flush();
         } catch (Exception error) {

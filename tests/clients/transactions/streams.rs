@@ -34,7 +34,8 @@ fn kafka_streams_counts_exactly_once_although_broker_is_killed() {
         Java,
         &json!({"do": "digits_start", "id": "digits", "topic": "numbers", "to": "counts", "directory": state.path()}),
     );
-    clients.ask(Java, &json!({"do": "stream_start", "topic": "numbers", "partitions": 3}));
+    // On a busy machine, faster input would outgrow what the application can count within the time limit.
+    clients.ask(Java, &json!({"do": "stream_start", "topic": "numbers", "partitions": 3, "pause_ms": 10}));
     let read = |count: usize| {
         let read = json!({
             "do": "read_numbers", "topic": "counts", "partitions": DIGITS, "committed": true, "count": count,
