@@ -137,7 +137,7 @@ test("records are decoded with the schemas of a registry, and found by a field",
   ];
   const schema = JSON.stringify({ schema: JSON.stringify({ type: "record", name: "Customer", fields }) });
   const registry = createServer(({ url }, response) =>
-    url?.startsWith("/schemas/ids/1") ? response.end(schema) : response.writeHead(404).end(),
+    url?.startsWith("/schemas/ids/1") ? response.end(schema) : response.writeHead(404).end('{"error_code":40403}'),
   );
   t.after(() => registry.close().closeAllConnections());
   await once(registry.listen(0, "127.0.0.1"), "listening");

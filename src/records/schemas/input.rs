@@ -8,7 +8,7 @@ use apache_avro::BigDecimal;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::json::{DECIMAL_MAX, DEPTH_MAX};
+use super::json::{DECIMAL_MAX, DEPTH_MAX, from_hex};
 
 /// The most bytes that are read for one record. A value is read again for each level around it, and for each type that is tried.
 const WORK_MAX: usize = 64 << 20;
@@ -95,13 +95,6 @@ impl<'a> Input<'a> {
         let text = self.string()?;
         Ok(from_hex(&text).unwrap_or_else(|| text.into_bytes()))
     }
-}
-
-fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let digits = text.strip_prefix("0x").filter(|digits| !digits.is_empty())?;
-    let digit = |digit: &u8| char::from(*digit).to_digit(16);
-    let byte = |pair: &[u8]| u8::try_from(digit(pair.first()?)? * 16 + digit(pair.get(1)?)?).ok();
-    digits.as_bytes().chunks(2).map(byte).collect()
 }
 
 /// Limits the time and the stack for one record, whatever its schema is.

@@ -12,6 +12,14 @@ pub const DEPTH_MAX: usize = 64;
 /// The most bits and decimal places of a number. The time to print it grows faster than its length.
 pub const DECIMAL_MAX: u64 = 1024;
 
+/// The bytes of `0x` and pairs of hex digits.
+pub fn from_hex(text: &str) -> Option<Vec<u8>> {
+    let digits = text.strip_prefix("0x").filter(|digits| !digits.is_empty())?;
+    let digit = |digit: &u8| char::from(*digit).to_digit(16);
+    let byte = |pair: &[u8]| u8::try_from(digit(pair.first()?)? * 16 + digit(pair.get(1)?)?).ok();
+    digits.as_bytes().chunks(2).map(byte).collect()
+}
+
 #[derive(Default)]
 pub struct JsonWriter {
     text: Vec<u8>,
@@ -48,12 +56,11 @@ impl JsonWriter {
         }
     }
 
-    /// Writes text as it is, and other bytes as `0x` and hex.
+    /// Writes text as it is, and other bytes as `0x` and hex. Text that looks like hex is written as hex too, so that it can be read back.
     pub fn bytes(&mut self, bytes: &[u8]) -> Result<()> {
+        let is_unprintable = |c: char| c.is_control() && !c.is_ascii_whitespace();
         match str::from_utf8(bytes) {
-            Ok(text) if !text.contains(|c: char| c.is_control() && !c.is_ascii_whitespace()) => {
-                self.value(text)
-            }
+            Ok(text) if !text.contains(is_unprintable) && from_hex(text).is_none() => self.value(text),
             _ => self.value(format_args!("0x{:x}", bytes::Bytes::copy_from_slice(bytes))),
         }
     }

@@ -207,9 +207,9 @@ fn cause_of(error: &FetchError) -> Cause {
     }
 }
 
-/// A registry says what it lacks by a code such as 40403. Another text comes from a proxy, or from a wrong path.
+/// A registry says what it lacks by a code such as 40403. Any other content, or none, comes from a proxy or from a wrong path.
 fn is_wrong_server(content: &[u8]) -> bool {
-    let Ok(error) = serde_json::from_slice::<serde_json::Value>(content) else { return !content.is_empty() };
+    let Ok(error) = serde_json::from_slice::<serde_json::Value>(content) else { return true };
     let code = error.get("error_code").and_then(serde_json::Value::as_u64);
     code.is_none_or(|code| code == 404)
 }

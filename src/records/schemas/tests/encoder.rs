@@ -72,6 +72,14 @@ async fn avro_value_is_never_rounded_or_cut() {
 }
 
 #[tokio::test]
+async fn bytes_that_are_shown_are_encoded_as_the_same_bytes() {
+    for bytes in [&b"0xdead"[..], b"0x", b"0xyz", b"text", b"\xde\xad", b""] {
+        let shown = shown_with("AVRO", r#""bytes""#, bytes).await.unwrap();
+        assert_eq!(encoded("AVRO", r#""bytes""#, &shown).await.unwrap(), bytes, "{shown}");
+    }
+}
+
+#[tokio::test]
 async fn avro_union_takes_the_type_that_fits_best_or_is_named() {
     let scalars = json!(["double", "bytes", "long", "string"]);
     for (json, index) in [("1.5", 0), (r#"{"bytes": "a"}"#, 1), ("1", 2), (r#""a""#, 3)] {

@@ -75,7 +75,8 @@ async fn respond(socket: TcpStream, state: &Mutex<MockState>) {
     let paths = [target, target.trim_end_matches("?deleted=true")];
     let found = paths.iter().find_map(|path| state.lock().responses.get(*path).cloned());
     state.lock().requests.push(head);
-    let (status, body) = found.unwrap_or_else(|| ("404 Not Found".to_owned(), String::new()));
+    let (status, body) =
+        found.unwrap_or_else(|| ("404 Not Found".to_owned(), r#"{"error_code":40403}"#.to_owned()));
     let response = format!("HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
     // The client may have given up on a response that is too large.
     let _ = socket.write_all(response.as_bytes()).await;

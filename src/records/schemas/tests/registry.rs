@@ -171,6 +171,7 @@ async fn references_are_fetched_at_the_same_time() {
 async fn page_of_a_proxy_is_an_outage_and_no_unknown_id() {
     let registry = MockRegistry::start().await;
     for (content, cause) in [
+        ("", "is not available"),
         ("404 page not found", "is not available"),
         (r#"{"detail":"no route"}"#, "is not available"),
         (r#"{"error_code":404,"message":"HTTP 404 Not Found"}"#, "is not available"),
