@@ -257,12 +257,18 @@ async fn command_gets_its_token_with_the_client_credentials_of_its_file() {
         "sasl.oauthbearer.method=oidc\nsasl.oauthbearer.client.id=app\nsasl.oauthbearer.client.secret=one",
         "sasl.oauthbearer.client.credentials.client.id=app\nsasl.oauthbearer.client.credentials.client.secret=one",
         "sasl.jaas.config=OAuthBearerLoginModule required oauth.client.id=app oauth.client.secret=one;",
-        "sasl.jaas.config=OAuthBearerLoginModule required clientId=app clientSecret=one scope='a b' extension_pool=p;",
+        "sasl.jaas.config=OAuthBearerLoginModule required clientId=app clientSecret=one scope='a b' oauth.audience=kafka extension_pool=p;",
     ] {
         list_topics(login).await.ok();
     }
     assert!(
-        provider.state.lock().requests.last().unwrap().ends_with("grant_type=client_credentials&scope=a%20b")
+        provider
+            .state
+            .lock()
+            .requests
+            .last()
+            .unwrap()
+            .ends_with("grant_type=client_credentials&scope=a%20b&audience=kafka")
     );
 
     let refused = list_topics("sasl.oauthbearer.client.id=app\nsasl.oauthbearer.client.secret=two").await;

@@ -19,7 +19,8 @@ pub struct TokenClient {
     url: String,
     /// Its login is the id and the secret of the client.
     http: HttpClient,
-    scope: Option<String>,
+    /// The URL-encoded content of a request.
+    form: String,
     last: Mutex<Option<Token>>,
 }
 
@@ -30,8 +31,13 @@ struct Token {
 }
 
 impl TokenClient {
-    pub fn new(url: String, http: HttpClient, scope: Option<String>) -> Self {
-        Self { url, http, scope, last: Mutex::default() }
+    /// `parameters` are the names and values that the provider gets beside the grant, such as `scope`.
+    pub fn new(url: String, http: HttpClient, parameters: &[(&str, &str)]) -> Self {
+        let mut form = "grant_type=client_credentials".to_owned();
+        for (name, value) in parameters {
+            form += &format!("&{name}={}", utf8_percent_encode(value, NON_ALPHANUMERIC));
+        }
+        Self { url, http, form, last: Mutex::default() }
     }
 
     /// A token that has most of its lifetime left. The error is a sentence.
@@ -52,11 +58,7 @@ impl TokenClient {
     }
 
     async fn request(&self) -> Result<Token, String> {
-        let mut form = "grant_type=client_credentials".to_owned();
-        if let Some(scope) = &self.scope {
-            form += &format!("&scope={}", utf8_percent_encode(scope, NON_ALPHANUMERIC));
-        }
-        let content = self.http.post_form(&self.url, &form).await.map_err(|error| error.to_string())?;
+        let content = self.http.post_form(&self.url, &self.form).await.map_err(|error| error.to_string())?;
 
         let response: Value = serde_json::from_slice(&content).map_err(|_| "the response is not JSON")?;
         let text =

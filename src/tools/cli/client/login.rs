@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use super::settings::Settings;
 use crate::admin::{Error, Outcome};
-use crate::cli::terminal::output::message;
 use crate::config::{LoadOptions, Mode};
 use crate::security::client::BearerSettings;
 use crate::security::http::HttpClient;
@@ -121,10 +120,6 @@ impl Sources<'_> {
                 .help("set sasl.oauthbearer.client.id and sasl.oauthbearer.client.secret, or clientId and clientSecret in sasl.jaas.config"));
         }
 
-        if self.get(&[], &["oauth.audience"]).is_some() {
-            message!("warning: oauth.audience is not sent to the token endpoint");
-        }
-
         let http = HttpClient {
             tls: self.tls_of_provider(),
             login,
@@ -132,7 +127,10 @@ impl Sources<'_> {
             login_setting: Some("the id and secret of the client settings"),
         };
         let scope = self.get(&["sasl.oauthbearer.scope"], &["scope", "oauth.scope"]);
-        Ok(TokenClient::new(url.to_owned(), http, scope.map(str::to_owned)))
+        let audience = self.get(&[], &["oauth.audience"]);
+        let parameters = [("scope", scope), ("audience", audience)];
+        let given: Vec<_> = parameters.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
+        Ok(TokenClient::new(url.to_owned(), http, &given))
     }
 
     fn tls_of_provider(&self) -> TlsSettings {
