@@ -10,6 +10,7 @@ use super::transactions::{TransactionState, states};
 use crate::admin::client::by_leader;
 use crate::admin::client::offsets::Isolation;
 use crate::admin::client::records::{fetch_request, records, timestamp, timestamp_type, version_max};
+use crate::admin::client::start::Position;
 use crate::admin::prelude::*;
 use crate::protocol::records::batch::{BatchError, BatchHeader, split};
 use crate::protocol::records::walk;
@@ -79,6 +80,14 @@ impl<S: Sink> TopicReader<S> {
             high_watermarks: BTreeMap::new(),
             sink,
             needs_aborted: false,
+        }
+    }
+
+    /// Also reads this partition from now on.
+    pub fn add(&mut self, partition: i32, position: Position) {
+        self.next.insert(partition, position.offset);
+        if let Some(ends) = &mut self.ends {
+            ends.entry(partition).or_insert(position.end);
         }
     }
 

@@ -23,7 +23,7 @@ use self::offsets::Isolation;
 use crate::admin::prelude::*;
 use crate::broker::Broker;
 use crate::broker::auth::permissions::Permissions;
-use crate::client::{BrokerConn, Request, StrBytes, WEB_UI_CLIENT_ID, with_port};
+use crate::client::{BrokerConn, ClientError, Request, StrBytes, WEB_UI_CLIENT_ID, with_port};
 use crate::handlers::dispatch::in_process;
 use crate::security::Secret;
 use crate::security::authorizer::{Operation, ResourceType};
@@ -49,6 +49,8 @@ pub struct Cluster {
     /// The connection to the bootstrap broker, for requests that any broker serves.
     pub first: BrokerConn,
     peers: BTreeMap<i32, BrokerConn>,
+    /// A broker has let a request time out. It may be the one behind `first`, under another address.
+    first_may_be_silent: bool,
     /// The last Metadata response.
     pub metadata: MetadataResponse,
     /// The coordinators of groups and transactional ids, as last found.
@@ -86,6 +88,7 @@ impl Cluster {
             own: None,
             first,
             peers: BTreeMap::new(),
+            first_may_be_silent: false,
             metadata: MetadataResponse::default(),
             coordinators: BTreeMap::new(),
             isolation: Isolation::default(),
@@ -169,6 +172,11 @@ impl Cluster {
 
     /// As [`Cluster::ask`], for a request that may be repeated. The bootstrap broker may be down while others are up.
     async fn ask_with_failover<R: Request>(&mut self, request: &R, version: i16) -> Outcome<R::Response> {
+        if std::mem::take(&mut self.first_may_be_silent) && self.own.is_none() {
+            // New connections are tried side by side, so a silent host does not cost the timeout again. If all fail, the old one may work.
+            let _ = self.replace_first().await;
+        }
+
         match self.first.call_at(request, version).await {
             Err(error) if error.is_unreachable() => {
                 self.replace_first().await.map_err(|_| error)?;
@@ -206,11 +214,14 @@ impl Cluster {
                     Ok(version) => peer.call_at(request, version.min(version_max)).await,
                     Err(error) => Err(error),
                 };
-                *slot = Some((*id, response.map_err(Error::from)));
+                *slot = Some((*id, response));
             }));
         }
         join_all(calls).await;
-        responses.extend(slots.into_iter().flatten());
+        for (id, response) in slots.into_iter().flatten() {
+            self.first_may_be_silent |= matches!(response, Err(ClientError::Timeout { .. }));
+            responses.push((id, response.map_err(Error::from)));
+        }
 
         for (id, _) in responses.iter().filter(|(_, response)| response.is_err()) {
             self.disconnect(*id);

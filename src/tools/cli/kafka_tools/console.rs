@@ -5,8 +5,8 @@ use std::time::Duration;
 use clap::builder::NonEmptyStringValueParser;
 
 use super::connection::{API_TIMEOUT, ServerArgs, connect_patiently};
-use crate::admin::client::no_leader;
 use crate::admin::client::records::Acks;
+use crate::admin::client::{by_leader, no_leader};
 use crate::cli::prelude::*;
 use crate::cli::topic::consume::{self, ConsumeArgs};
 use crate::protocol::records::compression::Codec;
@@ -62,7 +62,7 @@ pub async fn produce(args: ProducerArgs) -> Outcome {
     let format = LineFormat { is_json: false, separator: separator.map(Into::into), key: None, null: false };
 
     let mut cluster = args.server.connect().await?;
-    until_topic_has_leaders(&mut cluster, &args.topic, API_TIMEOUT).await?;
+    until_topic_has_leader(&mut cluster, &args.topic, API_TIMEOUT).await?;
 
     let settings = Settings {
         topic: args.topic,
@@ -98,10 +98,10 @@ pub async fn consume(args: ConsumerArgs) -> Outcome {
 
     let mut cluster = connect_patiently(&own.connect).await?;
     let records =
-        match until_topic_has_leaders(&mut cluster, &own.topic, own.idle_timeout.unwrap_or(Duration::MAX))
+        match until_topic_has_leader(&mut cluster, &own.topic, own.idle_timeout.unwrap_or(Duration::MAX))
             .await
         {
-            Ok(()) => consume::print_records(own).await?,
+            Ok(()) => consume::print_records(own).await?.records,
             Err(error) if error.kind == ErrorKind::Temporary => {
                 message!("warning: {}", error.cause);
                 0
@@ -126,8 +126,9 @@ fn key_separator<'a>(properties: &'a [(String, String)], switch: &str) -> Outcom
     Ok(has_keys.then_some(separator))
 }
 
-/// The Java client lets the broker create a missing topic, or waits until another client creates it.
-async fn until_topic_has_leaders(cluster: &mut Cluster, name: &str, limit: Duration) -> Outcome {
+/// The Java client lets the broker create a missing topic, or waits until another client creates it. It uses the partitions that have a
+/// leader.
+async fn until_topic_has_leader(cluster: &mut Cluster, name: &str, limit: Duration) -> Outcome {
     retry(Some(limit), async || {
         for topic in &cluster.refresh(Some(&[name]), true).await?.topics {
             let may_come = [ErrorCode::UnknownTopicOrPartition, ErrorCode::InvalidReplicationFactor]
@@ -137,8 +138,8 @@ async fn until_topic_has_leaders(cluster: &mut Cluster, name: &str, limit: Durat
             }
             check(format_args!("topic {name:?}"), topic.error_code, None)?;
 
-            if let Some(partition) = topic.partitions.iter().find(|partition| partition.leader_id.0 < 0) {
-                return Err(no_leader(name, partition.partition_index));
+            if by_leader(topic).is_empty() {
+                return Err(no_leader(name, 0));
             }
         }
         Ok(())

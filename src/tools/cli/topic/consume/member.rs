@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::leaderless::Leaderless;
 use crate::admin::client::coordinators::Kind;
-use crate::admin::client::no_leader;
-use crate::admin::client::start::Start;
+use crate::admin::client::start::{Position, Start};
 use crate::admin::group::committed::{Offsets, commit_as, committed, first_code};
 use crate::admin::group::{assignment, group_id};
 use crate::cli::prelude::*;
@@ -38,6 +38,8 @@ pub struct Member {
     read: BTreeMap<i32, i64>,
     committed: BTreeMap<i32, i64>,
     next_heartbeat: Duration,
+    /// Assigned partitions that are not read yet.
+    pub leaderless: Leaderless,
 }
 
 impl Member {
@@ -77,10 +79,30 @@ impl Member {
             }
         };
         self.committed = committed(cluster, &self.group).await?.remove(topic).unwrap_or_default();
-        self.read =
-            retry_with_failover(cluster.timeout, async || self.offsets(cluster, topic, &partitions).await)
-                .await?;
+        let positions = retry_with_failover(cluster.timeout, async || {
+            let mut topic = cluster.topic(topic).await?;
+            topic.partitions.retain(|partition| partitions.contains(&partition.partition_index));
+            self.from.resolve_available(cluster, &topic, &[]).await
+        });
+        let positions = positions.await?;
+
+        self.leaderless = Leaderless::new(self.from, &partitions, &positions);
+        let positions = self.with_committed(positions).into_iter();
+        self.read = positions.map(|(partition, position)| (partition, position.offset)).collect();
         Ok(Some(self.read.clone()))
+    }
+
+    /// The positions in the assigned partitions that have got a leader since the last call.
+    pub async fn take_available(
+        &mut self,
+        cluster: &mut Cluster,
+        topic: &str,
+    ) -> Outcome<BTreeMap<i32, Position>> {
+        let found = retry_with_failover(cluster.timeout, async || {
+            self.leaderless.take_available(cluster, topic).await
+        });
+        let positions = found.await?;
+        Ok(self.with_committed(positions))
     }
 
     /// Commits, and leaves the group.
@@ -203,21 +225,14 @@ impl Member {
         Ok(assignments.collect())
     }
 
-    /// Where to read each partition. Retention may have deleted the records at a committed offset: then at the first one that is left.
-    async fn offsets(
-        &self,
-        cluster: &mut Cluster,
-        topic: &str,
-        partitions: &[i32],
-    ) -> Outcome<BTreeMap<i32, i64>> {
-        let topic = cluster.topic(topic).await?;
-        let places = self.from.resolve_available(cluster, &topic, &[]).await?;
-        let offsets = partitions.iter().map(|partition| {
-            let place = places.get(partition).ok_or_else(|| no_leader(&name_of(&topic), *partition))?;
-            let committed = self.committed.get(partition);
-            Ok((*partition, committed.map_or(place.offset, |offset| place.start.max(*offset))))
-        });
-        offsets.collect()
+    /// Moves positions to the committed offsets. If retention has deleted the records there, reading begins at the first one that is left.
+    fn with_committed(&self, mut positions: BTreeMap<i32, Position>) -> BTreeMap<i32, Position> {
+        for (partition, position) in &mut positions {
+            if let Some(committed) = self.committed.get(partition) {
+                position.offset = position.start.max(*committed);
+            }
+        }
+        positions
     }
 
     /// Whether a request has succeeded; false if the member must join again.

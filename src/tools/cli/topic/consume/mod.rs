@@ -3,6 +3,7 @@
 pub(super) mod decoding;
 pub mod format;
 mod idle;
+mod leaderless;
 mod member;
 
 use std::io::IsTerminal as _;
@@ -11,6 +12,7 @@ use std::time::Duration;
 use self::decoding::DecodeArgs;
 use self::format::{Pattern, RecordFormat};
 use self::idle::{IdleTimeout, Round};
+use self::leaderless::Leaderless;
 use self::member::Member;
 use super::meter::Meter;
 use crate::admin::client::no_leader;
@@ -119,11 +121,21 @@ impl ConsumeArgs {
 /// Runs the command.
 pub async fn run(args: ConsumeArgs) -> Outcome {
     args.explain_habits();
-    print_records(args).await.map(drop)
+    let topic = args.topic.clone();
+    // A script must not take the records of the other partitions for the whole topic.
+    match print_records(args).await?.unread_partition {
+        Some(partition) => Err(no_leader(&topic, partition)),
+        None => Ok(()),
+    }
 }
 
-/// Returns how many it has printed.
-pub async fn print_records(args: ConsumeArgs) -> Outcome<u64> {
+pub struct Printed {
+    pub records: u64,
+    /// A partition whose records are missing because it has had no leader.
+    pub unread_partition: Option<i32>,
+}
+
+pub async fn print_records(args: ConsumeArgs) -> Outcome<Printed> {
     let decoding = args.decode.decoding()?;
     let mut cluster = connect(&args.connect).await?;
     if args.read_committed {
@@ -137,8 +149,13 @@ pub async fn print_records(args: ConsumeArgs) -> Outcome<u64> {
     let places = places.await?;
     let topic = cluster.known_topic(&args.topic)?;
 
-    let mut all = topic.partitions.iter().map(|partition| partition.partition_index);
-    let leaderless = all.find(|index| args.partition.is_empty() && !places.contains_key(index));
+    let all: Vec<_> = topic.partitions.iter().map(|partition| partition.partition_index).collect();
+    let wanted = if args.partition.is_empty() { &all } else { &args.partition };
+    let leaderless = Leaderless::new(from, wanted, &places);
+    if leaderless.first().is_some() {
+        message!("warning: partitions are not read while they have no leader: see ketcd cluster health");
+    }
+
     let ends = places.iter().map(|(partition, place)| (*partition, place.end)).collect();
     let next = places.into_iter().map(|(partition, place)| (partition, place.offset)).collect();
     let printer = Printer {
@@ -160,25 +177,39 @@ pub async fn print_records(args: ConsumeArgs) -> Outcome<u64> {
         idle: args.idle_timeout.map(|limit| IdleTimeout::new(limit, cluster.timeout)),
     };
 
-    if let Some(group) = args.group {
-        in_group(&mut consumer, Member::new(group, from), &mut cluster).await?;
-        return Ok(consumer.reader.sink.records);
-    }
-    if leaderless.is_some() {
-        message!("warning: partitions without a leader are not read: see ketcd cluster health");
-    }
+    let leaderless = match args.group {
+        Some(group) => in_group(&mut consumer, Member::new(group, from), &mut cluster).await?,
+        None => without_group(&mut consumer, leaderless, &mut cluster).await?,
+    };
+    let Printer { records, left, .. } = consumer.reader.sink;
+    Ok(Printed { records, unread_partition: if left > 0 { leaderless } else { None } })
+}
+
+/// Reads until the end. Returns a partition that has had no leader.
+async fn without_group(
+    consumer: &mut Consumer,
+    mut leaderless: Leaderless,
+    cluster: &mut Cluster,
+) -> Outcome<Option<i32>> {
     while !consumer.is_done() {
-        consumer.print(&mut cluster).await?;
+        let name = &consumer.reader.name;
+        let found =
+            retry_with_failover(cluster.timeout, async || leaderless.take_available(cluster, name).await);
+        for (partition, position) in found.await? {
+            consumer.reader.add(partition, position);
+        }
+        consumer.print(cluster).await?;
     }
-    // A script must not take the records of the other partitions for the whole topic.
-    match leaderless {
-        Some(index) if consumer.reader.sink.left > 0 => Err(no_leader(&args.topic, index)),
-        _ => Ok(consumer.reader.sink.records),
-    }
+    Ok(leaderless.first())
 }
 
 /// Reads the partitions that the group assigns, until the end or a signal. Then commits and leaves, so that others need not wait.
-async fn in_group(consumer: &mut Consumer, mut member: Member, cluster: &mut Cluster) -> Outcome {
+/// Returns a partition that has had no leader.
+async fn in_group(
+    consumer: &mut Consumer,
+    mut member: Member,
+    cluster: &mut Cluster,
+) -> Outcome<Option<i32>> {
     let mut stop = StopSignals::new()?;
     let reading = async {
         loop {
@@ -191,8 +222,11 @@ async fn in_group(consumer: &mut Consumer, mut member: Member, cluster: &mut Clu
                     message!("{NOTHING_BEFORE_END}, in a group without offsets");
                 }
             }
+            for (partition, position) in member.take_available(cluster, &consumer.reader.name).await? {
+                consumer.reader.add(partition, position);
+            }
             if consumer.is_done() {
-                return Ok(());
+                return Ok(member.leaderless.first());
             }
             consumer.print(cluster).await?;
             member.mark_consumed(&consumer.reader.next);
@@ -201,13 +235,14 @@ async fn in_group(consumer: &mut Consumer, mut member: Member, cluster: &mut Clu
             }
         }
     };
-    let read: Outcome = tokio::select! {
+    let read: Outcome<Option<i32>> = tokio::select! {
         read = reading => read,
-        _ = stop.recv() => Ok(()),
+        _ = stop.recv() => Ok(None),
     };
     // A request may have been cut off.
     let left = async { member.leave(cluster.connect_again().await?, &consumer.reader.name).await }.await;
-    read.and(left)
+    let leaderless = read?;
+    left.map(|()| leaderless)
 }
 
 /// Prints records, and tells a terminal how far it is.
