@@ -18,6 +18,7 @@ up() {
 }
 pid() { cat "/tmp/$1"; }
 etcd_of() { grep -l "^PPid:.$(pid "$1")$" /proc/[0-9]*/status | cut -d / -f 3; }
+members_of() { bash -c "exec 3<>/dev/tcp/kafka$1/9393 && printf 'GET /members HTTP/1.0\r\n\r\n' >&3 && cat <&3"; }
 crash() { kill -KILL $(pid "$1") $(etcd_of "$1"); ! wait $(pid "$1"); }
 healthy() { until ketcd cluster health -b "kafka$1" >/dev/null 2>&1; do sleep 0.5; done; }
 "#;
@@ -86,6 +87,25 @@ fn voter_with_an_earlier_volume_refuses_the_cluster_that_the_others_have_founded
 }
 
 #[test]
+fn cluster_whose_other_voters_have_lost_their_volumes_is_restored_from_the_last_one() {
+    let Some(mut services) = start(THREE_VOTERS) else { return };
+    services.ok(
+        "up 1; up 2; up 3; cub kafka-ready -b kafka1:9092 3 120 && ketcd topic create orders -r 3 -b kafka1",
+    );
+    services
+        .ok("echo kept | ketcd topic produce orders -b kafka1 && crash 2 && crash 3 && rm -r /data2 /data3");
+    services
+        .ok("kill $(pid 1); wait $(pid 1); up 1; until members_of 1 | grep kafka3:9093; do sleep 0.1; done");
+    services.exec("up 2; up 3", "restore the metadata as docs/compose.md says");
+
+    // The steps of docs/compose.md.
+    services.ok("test ! -e /data2/etcd/member && crash 1 && healthy 2");
+    services.ok("ketcd meta restore /data1 --replace --yes --etcd http://kafka2:9093 --cluster ketcd && rm -r /data1/etcd");
+    services.ok("up 1; cub kafka-ready -b kafka1:9092 3 120 && healthy 1");
+    services.ok(r#"test "$(ketcd topic consume orders --from start -n 1 -b kafka2)" = kept"#);
+}
+
+#[test]
 fn consumer_reads_a_partition_again_that_had_no_leader_for_a_while() {
     let Some(mut services) = start(ONE_VOTER) else { return };
     services.ok("up 1 controller; up 2 broker; up 3 broker; cub kafka-ready 2 120 -b kafka2:9092 && export KETCD_BROKERS=kafka2");
@@ -95,6 +115,28 @@ fn consumer_reads_a_partition_again_that_had_no_leader_for_a_while() {
     services.ok("kill $(pid 3) && wait $(pid 3); up 3 broker; healthy 3 && healthy 2");
     services
         .ok("echo a | ketcd topic produce t -p 0 && echo b | ketcd topic produce t -p 1 && wait $consumer");
+}
+
+#[test]
+fn console_tools_use_the_partitions_with_a_leader_and_the_others_when_they_get_one() {
+    let Some(mut services) = start(&format!("{ONE_VOTER} KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR=1")) else {
+        return;
+    };
+    services.ok("up 1 controller; up 2 broker; healthy 2 && export KETCD_BROKERS=kafka2");
+    // This puts the group's coordinator on the broker that stays.
+    services.ok("echo a | ketcd topic produce other && ketcd topic consume other -g g --from start -n 1");
+    services.ok("up 3 broker; cub kafka-ready 2 120 -b kafka2:9092 && ketcd topic create t -p 2 -r 1");
+    services.ok("echo old | ketcd topic produce t -p 0 && echo old | ketcd topic produce t -p 1");
+    services.ok("kill $(pid 3) && wait $(pid 3)");
+
+    services.ok("echo new | kafka-console-producer --bootstrap-server kafka2:9092 --topic t");
+    let consumer =
+        "kafka-console-consumer --bootstrap-server kafka2:9092 --topic t --from-beginning --max-messages 3";
+    services.ok(&format!("{consumer} >alone & alone=$!; {consumer} --group g >member & member=$!"));
+    services.ok("until grep new alone && grep new member; do sleep 0.1; done");
+
+    services.ok("up 3 broker; wait $alone && wait $member");
+    services.ok(r#"test "$(cat alone member | xargs)" = 'old new old old new old'"#);
 }
 
 #[test]
@@ -162,6 +204,7 @@ fn server_starts_with_overrides_and_health_checks_need_no_advertised_address() {
         "kafka-topics --bootstrap-server localhost:9092 --describe | grep 'PartitionCount: 5'",
         "kafka-cluster.sh cluster-id --bootstrap-server localhost:9092 | grep -x \"Cluster ID: $CLUSTER_ID\"",
         "kafka-broker-api-versions --bootstrap-server localhost:9092",
+        "kafka-metadata-quorum.sh --bootstrap-server localhost:9092 describe --status | grep '^LeaderId: *[0-9]'",
         "kafka-configs --bootstrap-server localhost:9092 --alter --entity-type users --entity-name a --add-config 'SCRAM-SHA-256=[password=b]'",
         "ls /own/meta.properties",
         "! cub kafka-ready -b localhost:9092 2 0",
@@ -194,4 +237,18 @@ fn broker_of_bitnami_starts_with_sasl_and_only_the_users_of_clients() {
     let Some(mut services) = start(variables) else { return };
     services.exec("/etc/kafka/docker/run &", "Kafka Server started");
     services.ok("ketcd topic list -X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=PLAIN -X sasl.username=b -X sasl.password=two");
+}
+
+#[test]
+fn broker_of_bitnami_finds_its_mounted_certificates_and_asks_clients_for_theirs() {
+    let variables = "KAFKA_CERTIFICATE_PASSWORD_FILE=/etc/kafka/secrets/store-password KAFKA_CFG_ADVERTISED_LISTENERS=SSL://localhost:9092";
+    let Some(mut services) = start(variables) else { return };
+    services.ok("certs=/opt/bitnami/kafka/config/certs; mkdir -p $certs && cd /etc/kafka/secrets");
+    services.ok("cp keytool.p12 $certs/kafka.keystore.jks && cp trust.jks $certs/kafka.truststore.jks");
+    services.exec("/etc/kafka/docker/run &", "Kafka Server started");
+
+    let list = "ketcd topic list -X security.protocol=SSL -X ssl.truststore.location=trust.jks";
+    services
+        .ok(&format!("{list} -X ssl.keystore.location=keytool.p12 -X ssl.keystore.password=store-secret"));
+    services.ok(&format!("! {list} --timeout 1s"));
 }

@@ -1,8 +1,8 @@
-//! `kafka-broker-api-versions`, `kafka-cluster cluster-id` and `cub kafka-ready`.
+//! `kafka-broker-api-versions`, `kafka-cluster cluster-id`, `kafka-metadata-quorum describe --status` and `cub kafka-ready`.
 
 use std::time::Duration;
 
-use super::connection::ServerArgs;
+use super::connection::{API_TIMEOUT, ServerArgs};
 use crate::admin::client::address_of;
 use crate::cli::prelude::*;
 use crate::client::BrokerConn;
@@ -17,6 +17,17 @@ const BROKER_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct ClusterIdArgs {
     #[arg(value_parser = ["cluster-id"])]
     command: String,
+    #[command(flatten)]
+    server: ServerArgs,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct QuorumArgs {
+    #[arg(value_parser = ["describe"])]
+    command: String,
+    /// Print the id of the cluster and its controller
+    #[arg(long, required = true)]
+    status: bool,
     #[command(flatten)]
     server: ServerArgs,
 }
@@ -66,6 +77,21 @@ pub async fn cluster_id(args: ClusterIdArgs) -> Outcome {
     let mut cluster = args.server.connect().await?;
     let metadata = cluster.refresh(Some(&[]), false).await?;
     output::line(format!("Cluster ID: {}", metadata.cluster_id.as_deref().unwrap_or_default()))
+}
+
+/// The other lines of Kafka's tool are about its metadata log, which ketcd does not have.
+pub async fn quorum_status(args: QuorumArgs) -> Outcome {
+    let mut cluster = args.server.connect().await?;
+    retry(Some(API_TIMEOUT), async || {
+        let metadata = cluster.refresh(Some(&[]), false).await?;
+        if metadata.controller_id.0 < 0 {
+            return Err(Error::new(ErrorKind::Temporary, "the cluster has no controller"));
+        }
+
+        output::line(format!("{:<24}{}", "ClusterId:", metadata.cluster_id.as_deref().unwrap_or_default()))?;
+        output::line(format!("{:<24}{}", "LeaderId:", metadata.controller_id.0))
+    })
+    .await
 }
 
 pub async fn until_ready(args: ReadyArgs) -> Outcome {

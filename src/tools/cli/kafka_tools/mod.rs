@@ -35,6 +35,9 @@ commands! {
         /// Prints the id of the cluster
         #[command(after_help = "For all else: ketcd cluster --help")]
         KafkaCluster(cluster::ClusterIdArgs) => cluster::cluster_id,
+        /// Prints the id of the cluster and its controller
+        #[command(after_help = "For all else: ketcd cluster health --help")]
+        KafkaMetadataQuorum(cluster::QuorumArgs) => cluster::quorum_status,
         /// Waits for brokers
         #[command(after_help = "For all else: ketcd cluster health --help")]
         Cub(cluster::ReadyArgs) => cluster::until_ready,

@@ -4,16 +4,18 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::signal::unix::{Signal, SignalKind};
 
 use super::plan::MemberPlan;
-use super::quorum::{Address, Quorum};
+use super::quorum::{Address, Quorum, REQUEST_TIMEOUT, Voter};
 use crate::cli::meta::join::{Member, initial_cluster_state};
 use crate::cli::prelude::*;
 use crate::cli::signals::listen_for;
 use crate::metadata::etcd::member_data::MemberData;
 use crate::metadata::etcd::members::Members;
 use crate::net;
+use crate::security::http::HttpClient;
 use crate::sys::child::Child;
 
 /// With `--pre-vote`, a member that comes back does not depose the leader.
@@ -21,6 +23,8 @@ const FIXED_OPTIONS: [&str; 4] =
     ["--pre-vote", "--auto-compaction-retention=1h", "--logger=zap", "--log-level=error"];
 /// Other containers may be pulled or built first.
 const ADMITTED_WITHIN: Duration = Duration::from_mins(10);
+/// Compose starts its services together. By this time, the etcd of a voter that has its data responds.
+const OTHERS_START_WITHIN: Duration = Duration::from_secs(2);
 /// When all containers stop at once, the other brokers need the quorum for their last writes.
 const OUTLIVES_BROKER: Duration = Duration::from_secs(2);
 /// A leader tries for many seconds to hand over to members that have stopped. All that it has confirmed is on its disk.
@@ -45,7 +49,11 @@ impl Etcd {
         };
         let for_clients = listen_url(&plan.listener).await?;
         let for_peers = listen_url(&plan.listener.for_peers()).await?;
-        check_same_cluster(quorum, &member).await?;
+        if MemberData::of(data) == MemberData::Used {
+            check_same_cluster(quorum, &member).await?;
+        } else {
+            wait_while_earlier_cluster_lacks_quorum(quorum, &member).await?;
+        }
         let state = initial_cluster_state(&member, &quorum.client(), ADMITTED_WITHIN).await?;
 
         let mut command = command();
@@ -107,7 +115,7 @@ impl Etcd {
 async fn check_same_cluster(quorum: &Quorum, member: &Member<'_>) -> Outcome {
     let etcd = quorum.client();
     let members = Members::new(&etcd.connection()).map_err(|error| etcd.error(&error))?;
-    if MemberData::of(member.data) != MemberData::Used || !members.has_never_met(member.peer_url).await {
+    if !members.has_never_met(member.peer_url).await {
         return Ok(());
     }
 
@@ -116,7 +124,45 @@ async fn check_same_cluster(quorum: &Quorum, member: &Member<'_>) -> Outcome {
         "this volume belongs to an earlier cluster: the other voters have founded a new one",
     )
     .at(member.data.display())
-    .help("give the other voters their earlier volumes; or give this one a new volume, without its records"))
+    .help("give the other voters their earlier volumes")
+    .help("if those are lost, restore the metadata from this volume, as docs/compose.md says"))
+}
+
+/// The other half of [`check_same_cluster`]: voters without data must not found a cluster beside a voter of an earlier one.
+async fn wait_while_earlier_cluster_lacks_quorum(quorum: &Quorum, member: &Member<'_>) -> Outcome {
+    if quorum.voters.len() == 1 {
+        return Ok(());
+    }
+    tokio::time::sleep(OTHERS_START_WITHIN).await;
+
+    let stored = quorum.client().stored()?;
+    while is_remembered(quorum, member.peer_url).await && stored.list("").await.is_err() {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    Ok(())
+}
+
+/// Whether another voter has seen this member run. A member that lacks a quorum says that only on its port for peers.
+async fn is_remembered(quorum: &Quorum, peer_url: &str) -> bool {
+    #[derive(serde::Deserialize)]
+    struct Listed {
+        #[serde(rename = "peerURLs")]
+        peer_urls: Vec<String>,
+        /// A member announces them when it has started.
+        #[serde(rename = "clientURLs", default)]
+        client_urls: Vec<String>,
+    }
+
+    let remembers = |voter: &Voter| {
+        let url = format!("{}/members", voter.address.for_peers().url());
+        async move {
+            let content = tokio::time::timeout(REQUEST_TIMEOUT, HttpClient::default().get(&url)).await;
+            let Ok(Ok(content)) = content else { return false };
+            let members: Vec<Listed> = serde_json::from_slice(&content).unwrap_or_default();
+            members.iter().any(|member| member.peer_urls == [peer_url] && !member.client_urls.is_empty())
+        }
+    };
+    join_all(quorum.voters.iter().map(remembers)).await.contains(&true)
 }
 
 /// etcd would take `ETCD_*` of another service for its settings, and send its traffic to a proxy.

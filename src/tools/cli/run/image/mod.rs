@@ -2,6 +2,7 @@
 //!
 //! [`plan`] decides what a container runs.
 
+mod bitnami;
 mod member;
 mod plan;
 mod quorum;
@@ -38,6 +39,7 @@ pub async fn start(mut options: LoadOptions, args: &BrokerArgs, web_ui: WebUi) -
     // Process 1 ignores the signals that it has no handler for.
     let mut signals = StopSignals::new()?;
     options.env.retain(|name, value| name != ENDPOINTS_VARIABLE || !value.is_empty());
+    bitnami::add_defaults(&mut options, &exists)?;
     let container = inspect(&options)?;
     let plan = container.plan()?;
     if container.takes_admin_port() {

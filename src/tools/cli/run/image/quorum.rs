@@ -9,7 +9,7 @@ use crate::config::parse_address;
 
 /// Members talk to each other this far from the voter's port. They have stored that address, so the number cannot change.
 const PEER_PORT_OFFSET: u16 = 300;
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Address {
@@ -94,7 +94,7 @@ impl Quorum {
         let peers = self.list(|address| address.for_peers().to_string());
         format!(
             "most voters must run this image with the same voters and CLUSTER_ID, and reach each other at {peers}. If most have lost \
-             their volumes, the cluster is lost: give all of them new ones"
+             their volumes, restore the metadata as docs/compose.md says"
         )
     }
 
