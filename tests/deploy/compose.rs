@@ -99,7 +99,7 @@ fn cluster_whose_other_voters_have_lost_their_volumes_is_restored_from_the_last_
     services.exec("up 2; up 3", "restore the metadata as docs/compose.md says");
 
     // The steps of docs/compose.md.
-    services.ok("test ! -e /data2/etcd/member && crash 1 && healthy 2");
+    services.ok("test ! -e /data2/etcd/member && crash 1 && cub kafka-ready -b kafka2:9092 2 120");
     services.ok("ketcd meta restore /data1 --replace --yes --etcd http://kafka2:9093 --cluster ketcd && rm -r /data1/etcd");
     services.ok("up 1; cub kafka-ready -b kafka1:9092 3 120 && healthy 1");
     services.ok(r#"test "$(ketcd topic consume orders --from start -n 1 -b kafka2)" = kept"#);

@@ -192,14 +192,14 @@ mod tests {
         let offset = |offset| Offset::new(offset).unwrap();
         let log = |end, epoch| LogBeforeRole {
             end: offset(end),
-            last_epoch: LeaderEpoch::new(epoch),
+            last_epoch: Some(LeaderEpoch(epoch)),
             lost_from: None,
         };
         let after_loss = LogBeforeRole { lost_from: Some(offset(4)), ..log(20, 3) };
 
         for (log, promised_end, expected) in [
             (log(10, 2), 0, BackupUse::None),
-            (log(0, -1), 0, BackupUse::Append),
+            (LogBeforeRole { last_epoch: None, ..log(0, 0) }, 0, BackupUse::Append),
             (log(5, 3), 10, BackupUse::Append),
             (log(5, 2), 0, BackupUse::Replace),
             (log(5, 3), 0, BackupUse::None),

@@ -75,12 +75,16 @@ fn separate_users_by_commas(options: &mut LoadOptions) {
 
 /// `KAFKA_TLS_NAME_CLIENT_AUTH` is `ssl.client.auth` of the listener `NAME`.
 fn rename_client_auth_of_listeners(options: &mut LoadOptions) {
-    let renamed = |name: &str| {
-        let listener = name.strip_prefix("KAFKA_TLS_")?.strip_suffix("_CLIENT_AUTH")?;
-        Some(format!("KAFKA_CFG_LISTENER_NAME_{}_SSL_CLIENT_AUTH", listener.replace('_', "__")))
-    };
-    let variables = std::mem::take(&mut options.env).into_iter();
-    options.env = variables.map(|(name, value)| (renamed(&name).unwrap_or(name), value)).collect();
+    for (name, value) in std::mem::take(&mut options.env) {
+        match name.strip_prefix("KAFKA_TLS_").and_then(|rest| rest.strip_suffix("_CLIENT_AUTH")) {
+            Some(_) if value.is_empty() => None,
+            Some(listener) => {
+                let listener = listener.replace('_', "__");
+                options.env.insert(format!("KAFKA_CFG_LISTENER_NAME_{listener}_SSL_CLIENT_AUTH"), value)
+            }
+            None => options.env.insert(name, value),
+        };
+    }
 }
 
 fn find_jaas_file(options: &mut LoadOptions, exists: Exists<'_>) {
@@ -141,6 +145,19 @@ impl Defaults<'_> {
             || self.options.env.iter().any(is_jaas)
     }
 
+    /// A listener with SASL_SSL ignores the broker's `ssl.client.auth`.
+    fn has_ssl_listener(&self) -> bool {
+        let protocols = self.settings.text("listener.security.protocol.map").unwrap_or_default();
+        let is_ssl = |listener: String| {
+            let name = listener.split(':').next().unwrap_or_default();
+            name.eq_ignore_ascii_case("SSL")
+                || protocols.split(',').any(|entry| {
+                    entry.replace(char::is_whitespace, "").eq_ignore_ascii_case(&format!("{name}:SSL"))
+                })
+        };
+        ["listeners", "advertised.listeners"].into_iter().flat_map(|key| self.settings.list(key)).any(is_ssl)
+    }
+
     fn add_tls(&mut self, exists: Exists<'_>) {
         if ["ssl.keystore.location", "ssl.keystore.key"].iter().any(|key| self.settings.is_set_by_user(key)) {
             return;
@@ -168,7 +185,9 @@ impl Defaults<'_> {
                 self.add(key, &password);
             }
         }
-        self.add("ssl.client.auth", "required");
+        if self.has_ssl_listener() {
+            self.add("ssl.client.auth", "required");
+        }
 
         // Otherwise the broker would list them as without effect.
         for name in ["KAFKA_TLS_TYPE", TRUST_STORE, CERTIFICATE_PASSWORD] {
@@ -230,12 +249,22 @@ mod tests {
     #[test]
     fn mounted_certificates_are_used_unless_the_settings_name_others() {
         let files = "/bitnami/kafka/config/certs/kafka.keystore.pem=a|/bitnami/kafka/config/certs/kafka.keystore.key=b";
-        let all = variables("KAFKA_TLS_TYPE=PEM|KAFKA_TLS_CLIENT_AUTH=none", files).unwrap();
+        let all =
+            variables("KAFKA_TLS_TYPE=PEM|KAFKA_TLS_CLIENT_AUTH=none|KAFKA_CFG_LISTENERS=SSL://:9092", files)
+                .unwrap();
         assert_eq!(
             all["KAFKA_CFG_SSL_KEYSTORE_KEY"],
             "${file:/bitnami/kafka/config/certs/kafka.keystore.key}"
         );
         assert!(!all.contains_key("KAFKA_CFG_SSL_CLIENT_AUTH"));
+
+        for (protocol, asks_for_certificates) in [("SSL", true), ("SASL_SSL", false)] {
+            let listener = format!(
+                "KAFKA_CFG_LISTENERS=OUT://:9092|KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP=OUT:{protocol}"
+            );
+            let all = variables(&format!("KAFKA_TLS_TYPE=PEM|{listener}"), files).unwrap();
+            assert_eq!(all.contains_key("KAFKA_CFG_SSL_CLIENT_AUTH"), asks_for_certificates, "{protocol}");
+        }
 
         let all = variables("KAFKA_TLS_TYPE=PEM|KAFKA_CFG_SSL_KEYSTORE_LOCATION=/own", files).unwrap();
         assert_eq!(all.len(), 2);

@@ -103,9 +103,9 @@ impl Etcd {
 
     fn check_running(&mut self) -> Outcome {
         match self.process.ended()? {
-            Some(how) => {
-                Err(Error::failure(format!("etcd has ended with {how}")).help("if it has printed no error, it was stopped or is no longer a member: a new volume joins again"))
-            }
+            Some(how) => Err(Error::failure(format!("etcd has ended with {how}")).help(
+                "start the container again; if etcd says that this member was removed, give it a new volume",
+            )),
             None => Ok(()),
         }
     }
