@@ -74,7 +74,7 @@ impl Segment {
     /// Undoes [`Segment::seal`], because a later step of the roll failed: the segment stays active.
     pub fn unseal(&self) {
         *self.sealed.lock() = false;
-        self.written_from.store(self.size_bytes(), Ordering::Relaxed);
+        self.is_active.store(true, Ordering::Relaxed);
     }
 
     /// Truncates the file to its final size. No reader holds bytes after `position` (rule S3).
@@ -85,7 +85,7 @@ impl Segment {
             file.set_size(u64::from(position))?;
         }
         self.file_bytes.store(position, Ordering::Release);
-        self.written_from.store(u32::MAX, Ordering::Relaxed);
+        self.is_active.store(false, Ordering::Relaxed);
         *sealed = true;
         Ok(())
     }

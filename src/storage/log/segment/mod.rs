@@ -43,9 +43,10 @@ pub(super) struct Segment {
     /// End offset minus base offset in the high half, end position in the low half: one atomic value, so that they always match.
     tail: AtomicU64,
     largest_timestamp: AtomicI64,
-    /// Positions from here on were written recently by this process. `u32::MAX` once the segment is sealed, because it may be read
-    /// weeks later.
+    /// Positions from here on were written recently by this process, and need no check while they are in memory.
     written_from: AtomicU32,
+    /// Whether appends go to it. Unlike `sealed`, this needs no lock.
+    is_active: AtomicBool,
     /// See [`Segment::expire_checks`].
     size_at_last_expiry: AtomicU32,
     map: ArcSwapOption<Map>,
@@ -110,6 +111,7 @@ impl Segment {
             file: Mutex::new(Some(file)),
             file_bytes: AtomicU32::new(file_bytes),
             sealed: Mutex::new(false),
+            is_active: AtomicBool::new(true),
             used: AtomicBool::new(true),
             ..Self::sealed(end.base_offset, end.position, end.offset)
         }
@@ -195,8 +197,8 @@ impl Segment {
         )
     }
 
-    /// The batches in `range` from the first one that must be checked before it is read; `None` if all were recently appended to the
-    /// active segment, or checked.
+    /// The batches in `range` from the first one that must be checked before it is read; `None` if all were recently appended or
+    /// checked.
     pub fn unchecked(&self, range: Range<u32>) -> Option<Range<u32>> {
         let end = range.end.min(self.written_from.load(Ordering::Relaxed));
         let start = if range.start < end { self.checked.lock().end_from(range.start) } else { end };
@@ -214,6 +216,9 @@ impl Segment {
         let end = self.unchecked(range.clone()).map_or(range.end, |unchecked| unchecked.start);
         if !map.is_resident(range.start as usize..end as usize) {
             self.forget_checks(self.size_bytes());
+        } else if !self.is_active.load(Ordering::Relaxed) {
+            // Nothing keeps the last appends of a sealed segment in memory either.
+            self.written_from.fetch_max(self.size_bytes(), Ordering::Relaxed);
         }
     }
 
@@ -232,7 +237,7 @@ impl Segment {
     pub fn is_ready(&self, range: Range<u32>) -> bool {
         let end = range.end.min(self.size_bytes());
         let last_byte = end.saturating_sub(1) as usize..end as usize;
-        let is_active = self.written_from.load(Ordering::Relaxed) != u32::MAX && self.file.lock().is_some();
+        let is_active = self.is_active.load(Ordering::Relaxed) && self.file.lock().is_some();
         self.is_hot(range.start)
             || ((is_active || end == range.end)
                 && self.sendable_file().is_some()
@@ -378,7 +383,8 @@ impl Segment {
 
     /// Whether the bytes from `position` on were written so recently that they are in memory.
     pub fn is_hot(&self, position: u32) -> bool {
-        position >= self.written_from.load(Ordering::Relaxed)
+        self.is_active.load(Ordering::Relaxed)
+            && position >= self.written_from.load(Ordering::Relaxed)
             && position.saturating_add(HOT_BYTES) >= self.size_bytes()
     }
 

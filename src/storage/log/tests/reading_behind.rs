@@ -135,13 +135,42 @@ fn damage_after_an_append_is_not_served_once_the_batch_is_old() {
 }
 
 #[test]
+fn new_batches_of_a_sealed_segment_need_no_check_until_they_are_old() {
+    let fixture = Fixture::in_memory();
+    let log = fixture.log(large(config()));
+    append_values(&log, "a", BATCHES);
+    fixture.dirs().housekeep();
+    // The first read opens the segment. A check would cover only its own batch.
+    read(&log, 0).wait_blocking().unwrap();
+    assert!(matches!(read(&log, 2), MaybeFuture::Ready(Ok(_))));
+
+    damage_batch(&fixture, 2);
+    fixture.dirs().housekeep();
+    assert_served_up_to(&log, 2);
+}
+
+#[test]
+fn new_batch_of_a_sealed_segment_is_checked_if_it_was_evicted() {
+    let fixture = Fixture::in_memory();
+    let log = fixture.log(large(config()));
+    append_values(&log, "a", BATCHES);
+
+    evict_and_zero_batch_3(&fixture);
+    assert_served_up_to(&log, 3);
+}
+
+/// The pages of a hole leave the page cache, and return as zeros.
+fn evict_and_zero_batch_3(fixture: &Fixture) {
+    let hole = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+    fallocate(first_segment(fixture), hole, 256 << 10, 64 << 10).unwrap();
+}
+
+#[test]
 fn checked_batch_that_was_evicted_is_checked_again() {
     let mut fixture = Fixture::in_memory();
     let log = old_log(&mut fixture, config(), BATCHES);
     read_ahead(&log, 0);
-    // The pages of a hole leave the page cache, and return as zeros. This one begins in the batch at offset 3.
-    let hole = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
-    fallocate(first_segment(&fixture), hole, 256 << 10, 64 << 10).unwrap();
+    evict_and_zero_batch_3(&fixture);
     assert_served_up_to(&log, 3);
 }
 

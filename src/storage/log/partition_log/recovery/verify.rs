@@ -1,6 +1,6 @@
 //! Damage in segments (rules C6, S8, S9): detected before a reader gets damaged bytes, recorded, and truncated.
 //!
-//! Batches that were recently appended to an active segment, or recently checked, are trusted. All others are checked before they are read,
+//! Batches that were recently appended or checked are trusted while they stay in memory. All others are checked before they are read,
 //! and by the scrub (`dirs/scrub.rs`): checksums, continuous offsets, epochs that do not decrease, and an end at the start of the next segment. A
 //! damaged segment is served up to its first bad batch.
 
