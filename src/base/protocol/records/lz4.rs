@@ -18,6 +18,11 @@ const CONTENT_SIZE: u8 = 0x08;
 const CONTENT_CHECKSUM: u8 = 0x04;
 /// The highest bit of a block's length: the block is not compressed.
 const STORED: u32 = 1 << 31;
+/// The header that the Java client and librdkafka write: independent blocks of at most 64 KiB, without checksums.
+const USUAL_HEADER: [u8; 7] = [0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82];
+const USUAL_BLOCK_BYTES: usize = 64 << 10;
+/// Most blocks expand by less than this factor.
+const USUAL_RATIO: usize = 8;
 
 pub(in crate::protocol) fn compress(data: &[u8]) -> Vec<u8> {
     // The settings of the Java client: blocks of 64 KiB, independent, no checksums, no content size.
@@ -33,7 +38,35 @@ pub(in crate::protocol) fn decompress(
     output: &mut Vec<u8>,
 ) -> Result<(), CompressionError> {
     let frame = one_frame(data).map_err(|reason| bound.malformed(reason))?;
+    if let Some(block) = only_block(frame)
+        && append_small_block(block, bound, output)
+    {
+        return Ok(());
+    }
     bound.read(FrameDecoder::new(frame), output)
+}
+
+/// The block of a complete frame that has the usual header and one compressed block.
+fn only_block(frame: &[u8]) -> Option<&[u8]> {
+    let (length, rest) = frame.strip_prefix(&USUAL_HEADER)?.split_first_chunk()?;
+    let block = rest.strip_suffix(&[0; 4])?;
+    (usize::try_from(u32::from_le_bytes(*length)) == Ok(block.len())).then_some(block)
+}
+
+/// The crate's frame decoder allocates and fills 64 KiB for each frame, which costs more than a batch of a few records. Returns `false`
+/// if the block is larger than expected or malformed: that decoder then reads it.
+fn append_small_block(block: &[u8], bound: &mut OutputLimit, output: &mut Vec<u8>) -> bool {
+    let from = output.len();
+    let room = block.len().saturating_mul(USUAL_RATIO);
+    if room > USUAL_BLOCK_BYTES || from + room > bound.limit_bytes {
+        return false;
+    }
+
+    bound.make_room(output, room);
+    output.resize(from + room, 0);
+    let written = lz4_flex::block::decompress_into(block, output.get_mut(from..).unwrap_or_default());
+    output.truncate(from + written.as_ref().map_or(0, |bytes| *bytes));
+    written.is_ok()
 }
 
 /// The first frame in `data`, checked to be complete, because the crate accepts a missing end mark. Refuses frames

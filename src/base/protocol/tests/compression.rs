@@ -197,6 +197,22 @@ fn lz4_frames_that_kafkas_reader_refuses_are_refused() {
 }
 
 #[test]
+fn small_lz4_frame_is_read_at_any_ratio_and_within_its_limit() {
+    for data in [text(600), vec![0; 600], vec![0; 60_000], text(60_000)] {
+        let frame = compress(Codec::Lz4, None, &data);
+        assert_eq!(*decompress(Codec::Lz4, &frame, 1 << 20).unwrap(), data);
+        assert!(matches!(
+            decompress(Codec::Lz4, &frame, data.len() - 1),
+            Err(CompressionError::TooLarge { .. })
+        ));
+    }
+
+    // Its block begins with a match, which has nothing to refer to.
+    let frame = [0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82, 5, 0, 0, 0, 0x00, 9, 0, 0x10, b'a', 0, 0, 0, 0];
+    assert!(is_malformed(decompress(Codec::Lz4, &frame, 1 << 20)));
+}
+
+#[test]
 fn lz4_header_matches_the_java_client() {
     // Version 1, independent blocks, 64 KiB, nothing else; then the header's checksum.
     assert_eq!(compress(Codec::Lz4, None, b"abc")[..7], [0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82]);
