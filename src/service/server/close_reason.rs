@@ -3,7 +3,7 @@
 use ketcd_base::{debug, error, warn};
 
 use super::lifecycle::ServerState;
-use super::pipeline::Panicked;
+use super::pending::Panicked;
 use crate::handlers::{CloseReason, Connection};
 use crate::protocol::apis;
 use crate::telemetry::events;

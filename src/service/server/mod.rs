@@ -23,6 +23,7 @@ mod lifecycle;
 mod listener;
 pub mod options;
 mod outgoing;
+mod pending;
 mod pipeline;
 mod runtimes;
 mod usage;

@@ -1,25 +1,20 @@
 //! The order of requests and responses: a request starts when the earlier ones of its connection allow it
 //! ([`Concurrency`]), and responses are sent in the order of the requests.
 //!
-//! A response that is not ready immediately is a future, which the connection's task polls with its own waker: this costs
-//! one small allocation and no task. Consecutive ready responses are sent together ([`Outgoing`]).
+//! A response that is not ready immediately waits in [`PendingResponses`]. Consecutive ready responses are sent together ([`Outgoing`]).
 
-use std::any::Any;
 use std::collections::VecDeque;
 use std::io;
-use std::panic::AssertUnwindSafe;
-use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use futures_util::stream::{FuturesUnordered, Stream};
 
 use super::outgoing::{Destination, Outgoing};
+use super::pending::{Panicked, PendingResponses, RequestFrame};
 use crate::handlers::{CloseReason, Concurrency, Response};
 use crate::protocol::messages::fetch_response::FETCH_KEY;
 use crate::telemetry::metrics::{self, Flow};
-use crate::types::memory::HeldMemory;
 
 /// The most bytes of one write, and of all writes in one poll of a connection, so that other connections are not starved.
 pub(super) const WRITE_BYTES_MAX: usize = 1 << 20;
@@ -36,53 +31,6 @@ struct InFlightRequest {
 /// Memory used by a response. Fetched records are slices of mapped files, which the system can evict, unless they come from the bucket.
 fn memory_bytes(api_key: i16, response: &Response) -> usize {
     if api_key == FETCH_KEY { response.remote_bytes } else { response.size_bytes() }
-}
-
-/// A panic of a handler.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Panicked {
-    pub(super) api_key: i16,
-    pub(super) message: String,
-}
-
-impl Panicked {
-    pub(super) fn new(api_key: i16, payload: &(dyn Any + Send)) -> Self {
-        let message = payload
-            .downcast_ref::<&str>()
-            .map(ToString::to_string)
-            .or_else(|| payload.downcast_ref::<String>().cloned())
-            .unwrap_or_else(|| "panic without a message".to_owned());
-        Self { api_key, message }
-    }
-}
-
-/// The frame of a request whose response is not ready.
-#[derive(Debug)]
-pub(super) struct RequestFrame {
-    pub(super) bytes: usize,
-    /// Released when the response is ready, not when it is sent: a client that does not read must not use up the budget.
-    pub(super) _memory: Option<HeldMemory>,
-}
-
-/// A response that is not ready.
-struct PendingResponse {
-    number: u64,
-    api_key: i16,
-    frame: RequestFrame,
-    response: BoxFuture<'static, Result<Response, CloseReason>>,
-}
-
-impl Future for PendingResponse {
-    type Output = Result<(u64, usize, Result<Response, CloseReason>), Panicked>;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let this = &mut *self;
-        match std::panic::catch_unwind(AssertUnwindSafe(|| this.response.as_mut().poll(cx))) {
-            Ok(Poll::Pending) => Poll::Pending,
-            Ok(Poll::Ready(response)) => Poll::Ready(Ok((this.number, this.frame.bytes, response))),
-            Err(payload) => Poll::Ready(Err(Panicked::new(this.api_key, payload.as_ref()))),
-        }
-    }
 }
 
 /// The result of a write.
@@ -102,7 +50,7 @@ pub(super) struct Pipeline {
     /// Oldest first, with consecutive numbers from `first_number`.
     slots: VecDeque<InFlightRequest>,
     first_number: u64,
-    pending: FuturesUnordered<PendingResponse>,
+    pending: PendingResponses,
     /// Number of appends in `pending`, and whether there is an exclusive request ([`Concurrency`]).
     appends: usize,
     exclusive: bool,
@@ -194,21 +142,15 @@ impl Pipeline {
         self.appends += usize::from(concurrency == Concurrency::Append);
         self.exclusive |= concurrency == Concurrency::Exclusive;
         self.slots.push_back(InFlightRequest { api_key, concurrency, received_at, response: None });
-        self.pending.push(PendingResponse { number, api_key, frame, response });
+        self.pending.push(number, api_key, frame, response);
     }
 
     /// Polls the responses. Returns the size of the frames that are no longer needed.
     pub(super) fn poll_responses(&mut self, cx: &mut Context<'_>) -> Result<usize, Panicked> {
         let mut frame_bytes_done = 0;
-        while !self.pending.is_empty() {
-            match Pin::new(&mut self.pending).poll_next(cx) {
-                Poll::Pending | Poll::Ready(None) => break,
-                Poll::Ready(Some(Err(panicked))) => return Err(panicked),
-                Poll::Ready(Some(Ok((number, frame_bytes, response)))) => {
-                    frame_bytes_done += frame_bytes;
-                    self.fill(number, response);
-                }
-            }
+        while let Some(done) = self.pending.take_ready(cx)? {
+            frame_bytes_done += done.frame_bytes;
+            self.fill(done.number, done.response);
         }
         Ok(frame_bytes_done)
     }
