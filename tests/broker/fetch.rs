@@ -115,6 +115,34 @@ async fn fetch_waits_for_min_bytes_over_several_appends() {
 }
 
 #[tokio::test]
+async fn waiting_fetch_returns_the_partition_that_has_changed_and_the_offsets_of_the_idle_ones() {
+    let mut peer = peer().await;
+    let idle = topic_with(&mut peer, "idle", 3, &[]).await;
+    let busy = topic_with(&mut peer, "busy", 3, &[]).await;
+    produce_values(&mut peer, &idle.name, 1, &["read before"]).await;
+
+    // The topics take turns, and one partition is named twice.
+    let asked = [(&idle, 1, 1), (&busy, 2, 0), (&busy, 1, 0), (&idle, 0, 0), (&busy, 1, 0)];
+    let topics = asked.map(|(topic, partition, offset)| {
+        FetchTopic::default()
+            .with_topic(named(&topic.name))
+            .with_partitions(vec![fetch_partition(partition, offset)])
+    });
+    let mut waiting =
+        WaitingFetch::start(shared(), fetch_request("", vec![]).with_topics(topics.into())).await;
+    produce_values(&mut peer, &busy.name, 0, &["not asked for"]).await;
+    waiting.assert_waits().await;
+    produce_values(&mut peer, &busy.name, 1, &["new"]).await;
+
+    let response = waiting.response().await;
+    let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+    let found: Vec<_> = partitions
+        .map(|it| (it.partition_index, it.high_watermark, values_of(it.records.as_ref()).len()))
+        .collect();
+    assert_eq!(found, [(1, 1, 0), (0, 0, 0), (2, 0, 0), (1, 1, 1), (1, 1, 1)]);
+}
+
+#[tokio::test]
 async fn fetch_returns_errors_without_waiting() {
     let mut peer = peer().await;
     let topic = topic(&mut peer, "error").await;

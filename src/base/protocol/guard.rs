@@ -63,6 +63,34 @@ impl Counts {
         for field in fields.iter().filter(|field| field.is_in(version)) {
             self.field(reader, field)?;
         }
+        self.tagged_fields(reader, fields)
+    }
+
+    /// A large request is mostly an array of partitions. Their fields have fixed sizes, and are skipped together.
+    fn structs(
+        &mut self,
+        reader: &mut Reader<'_>,
+        count: usize,
+        fields: &'static [Field],
+    ) -> Result<(), DecodeError> {
+        let size_bytes = if count > 1 { fixed_size(fields, reader.version) } else { None };
+        for _ in 0..count {
+            match size_bytes {
+                Some(bytes) if reader.skip(bytes, "").is_ok() => self.tagged_fields(reader, fields)?,
+                // This also names the field in which a request ends.
+                _ => self.fields(reader, fields)?,
+            }
+        }
+        Ok(())
+    }
+
+    #[inline]
+    fn tagged_fields(
+        &mut self,
+        reader: &mut Reader<'_>,
+        fields: &'static [Field],
+    ) -> Result<(), DecodeError> {
+        let version = reader.version;
         let mut previous = None;
         reader.tagged_fields(|tag, reader| {
             if let Some(previous) = previous.replace(tag).filter(|previous| *previous >= tag) {
@@ -100,7 +128,8 @@ impl Counts {
             Kind::Struct(_) if nullable() && !reader.is_present(name)? => Ok(()),
             Kind::Struct(fields) => self.fields(reader, fields),
             Kind::StructArray(fields) => {
-                (0..self.elements(reader, name, nullable())?).try_for_each(|_| self.fields(reader, fields))
+                let count = self.elements(reader, name, nullable())?;
+                self.structs(reader, count, fields)
             }
         }
     }
@@ -116,6 +145,15 @@ impl Counts {
         self.elements = self.elements.saturating_add(count);
         if self.elements > ELEMENTS_MAX { Err(DecodeError::TooManyElements { field }) } else { Ok(count) }
     }
+}
+
+/// The size of a struct without its tagged fields, if it is always the same.
+fn fixed_size(fields: &[Field], version: i16) -> Option<usize> {
+    let size_of = |field: &Field| match field.kind {
+        Kind::Fixed(bytes) => Some(bytes),
+        _ => None,
+    };
+    fields.iter().filter(|field| field.is_in(version)).map(size_of).sum()
 }
 
 fn string(reader: &mut Reader<'_>, field: &'static str, nullable: bool) -> Result<(), DecodeError> {

@@ -13,8 +13,9 @@ use tokio::time::Instant;
 
 use super::context::BrokerContext;
 use super::fetch::Fetches;
+use super::fetch::read::Reader;
 use super::fetch::session::FetchPartition;
-use super::fetch::{FetchParams, PartitionData, read_one};
+use super::fetch::{Content, FetchParams, Fetched, PartitionData};
 use super::replicas::repair::repair;
 use crate::config::{self, LoadOptions, Mode, TopicConfig};
 use crate::embedded_etcd::{EmbeddedEtcd, EmbeddedOptions};
@@ -86,8 +87,11 @@ impl IdleBroker {
             permissions: None,
         };
         let fetches = Fetches::new(self.cx.clone());
-        let read = read_one(&fetches, partition, &asked, params, (0, Instant::now() + NEVER));
-        self.runtime.block_on(read).map_err(|error| error.code)
+        let mut reader = Reader::new(&fetches, &params, Instant::now() + NEVER);
+        let mut fetched = Fetched::unread(asked);
+        let step = reader.begin(partition, &mut fetched).map_err(|error| error.code)?;
+        let finished = self.runtime.block_on(reader.finish(partition, &mut fetched, step));
+        finished.and(fetched.outcome).map_err(|error| error.code)
     }
 }
 
@@ -124,7 +128,9 @@ fn consumer_with_another_leader_epoch_gets_no_records() {
         let log = filled_log(&fixture);
         log.update_high_watermark(at(3));
         let partition = leader_of(log);
-        let has_records = |epoch| broker.consume(&partition, 0, epoch).map(|data| data.size_bytes > 0);
+        let has_records = |epoch| {
+            broker.consume(&partition, 0, epoch).map(|data| matches!(data.content, Content::Records(_)))
+        };
         assert_eq!(has_records(0), Err(ErrorCode::FencedLeaderEpoch));
         assert_eq!(has_records(1), Ok(true));
         assert_eq!(has_records(2), Err(ErrorCode::UnknownLeaderEpoch));
@@ -137,8 +143,10 @@ fn consumer_beyond_the_high_watermark_of_a_new_leader_is_not_out_of_range() {
     guarded(&[Mutation::C3OutOfRange], || {
         let fixture = Fixture::new();
         let partition = leader_of(filled_log(&fixture));
-        let read = broker.consume(&partition, 2, 1).map(|data| (data.high_watermark, data.size_bytes));
-        assert_eq!(read, Ok((at(0), 0)));
+        let read = broker
+            .consume(&partition, 2, 1)
+            .map(|data| (data.high_watermark, matches!(data.content, Content::Nothing)));
+        assert_eq!(read, Ok((at(0), true)));
     });
 }
 

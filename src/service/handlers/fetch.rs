@@ -7,10 +7,10 @@
 //! - A consumer that sends its rack is redirected to a replica there if `replica.selector.class` is set. Consumers since v11 may read from
 //!   followers (KIP-392).
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use foldhash::HashMap;
 use uuid::Uuid;
 
 use super::dispatch::endpoint::{RawApi, RequestContext, Versions, malformed};
@@ -20,7 +20,7 @@ use super::dispatch::reply::{CloseReason, Concurrency, Reply, Response};
 use super::dispatch::wire::{leader_epoch, text};
 use super::produce::node_endpoints;
 use crate::broker::fetch::session::{FetchPartition, SessionContext, SessionRequest};
-use crate::broker::fetch::{self, FetchParams, Fetched, PartitionData};
+use crate::broker::fetch::{self, Content, FetchError, FetchParams, Fetched, Records};
 use crate::client::WEB_UI_CLIENT_ID;
 use crate::log;
 use crate::metadata::image::ReplicaEntry;
@@ -30,14 +30,13 @@ use crate::protocol::messages::fetch_response::{
     AbortedTransaction, CurrentLeader, EpochEndOffset, FETCH_KEY, FetchResponse as FetchBody,
     FetchedPartition, FetchedTopic,
 };
-use crate::replication::Role;
 use crate::replication::fetch_waiter::{PartitionKey, TopicKey};
 use crate::replication::replica_selector::ClientMetadata;
 use crate::security::authorizer::Operation;
 use crate::sys::FilesOfSlices;
 use crate::telemetry::metrics::{self, Flow};
 use crate::types::quota::Quota;
-use crate::types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, TopicId};
+use crate::types::{BrokerEpoch, BrokerId, Offset, TopicId};
 
 const FIRST_VERSION_WITH_STORAGE_ERRORS: i16 = 6;
 const FIRST_VERSION_WITH_RACKS: i16 = 11;
@@ -49,8 +48,6 @@ const WAIT_MAX: Duration = Duration::from_secs(300);
 const WAIT_MAX_LARGE: Duration = Duration::from_secs(1);
 const SMALL_REQUEST_BYTES: usize = 8 << 10;
 const READ_COMMITTED: i8 = 1;
-/// No other replica is preferred: the consumer continues to read from this broker.
-const NO_REPLICA: i32 = -1;
 
 impl RawApi for FetchRequest {
     const KEY: i16 = FETCH_KEY;
@@ -83,7 +80,7 @@ impl RawApi for FetchRequest {
         }
         // Followers may read every topic.
         let permissions = permissions.filter(|_| params.follower.is_none());
-        let session = match context.broker.fetches.sessions.begin(session, partitions, &forgotten, now) {
+        let mut session = match context.broker.fetches.sessions.begin(session, partitions, &forgotten, now) {
             Ok(session) => session,
             Err(error) => {
                 let body = FetchBody { error: error.code(), ..FetchBody::default() };
@@ -98,16 +95,13 @@ impl RawApi for FetchRequest {
             let place = ClientMetadata { rack: &request.rack_id, listener: &context.connection.listener };
             let near = image.as_ref().map(|image| (place, image.as_ref()));
             let params = FetchParams { near, permissions: permissions.as_ref(), ..params };
-            let fetched = fetch::fetch(&context.broker.fetches, &session, params);
-            let (mut fetched, pause) = match params.follower {
+            let fetched = fetch::fetch(&context.broker.fetches, &mut session, &params);
+            let (fetched, pause) = match params.follower {
                 None => context.with_thread_time(fetched).await,
                 Some(_) => (fetched.await, Duration::ZERO),
             };
             permissions.iter().for_each(|permissions| context.log_denied("Fetch", permissions));
-            let files = take_files(&mut fetched);
-            let remote_bytes = fetched.iter().map(Fetched::remote_bytes).sum();
-            let body = respond(&context, &session, fetched, params, pause);
-            Ok(Response { files, remote_bytes, ..encode(&context, &body) })
+            Ok(ResponseBuilder::new(&context, &params).respond(&session, fetched, pause))
         })))
     }
 }
@@ -121,7 +115,7 @@ fn partitions(request: &FetchRequest, uses_ids: bool) -> (Vec<FetchPartition>, V
             TopicKey::Name(name.into())
         }
     };
-    let mut partitions = Vec::new();
+    let mut partitions = Vec::with_capacity(request.topics.iter().map(|topic| topic.partitions.len()).sum());
     for topic in &request.topics {
         let key = key(&topic.name, topic.id);
         partitions.extend(topic.partitions.iter().map(|partition| FetchPartition {
@@ -168,74 +162,158 @@ fn params(context: &RequestContext, request: &FetchRequest, size_bytes: usize) -
     }
 }
 
-fn take_files(fetched: &mut [Fetched]) -> FilesOfSlices {
-    let mut files = FilesOfSlices::default();
-    fetched
-        .iter_mut()
-        .flat_map(|one| &mut one.outcome)
-        .for_each(|data| files.extend(std::mem::take(&mut data.files)));
-    files
+/// Collects the partitions of a response, and counts their records.
+struct ResponseBuilder<'a> {
+    context: &'a RequestContext,
+    params: &'a FetchParams<'a>,
+    /// Whether the records count in the metrics of consumers.
+    is_traffic: bool,
+    /// The brokers that errors name.
+    leaders: Vec<BrokerId>,
+    files: FilesOfSlices,
+    records: u64,
+    bytes: usize,
+    remote_bytes: usize,
+    bytes_from_followers: usize,
 }
 
-/// Builds the response. In an incremental session it contains only partitions with something new. The client pauses for at least `pause`.
-fn respond(
-    context: &RequestContext,
-    session: &SessionContext,
-    fetched: Vec<Fetched>,
-    params: FetchParams<'_>,
-    pause: Duration,
-) -> FetchBody {
-    let mut topics: Vec<FetchedTopic> = Vec::new();
-    let mut places: BTreeMap<TopicKey, usize> = BTreeMap::new();
-    let mut leaders = Vec::new();
-    let (mut records, mut bytes, mut from_followers) = (0, 0, 0);
-    let is_traffic = !is_of_web_ui(context);
-    for one in fetched {
-        let new = one.is_new();
-        let (size, cursor) = one.outcome.as_ref().map_or((0, None), |data| (data.size_bytes, data.cursor));
-        if let Some(current) = session.current() {
-            current.note_sent(&one.asked.key, one.offsets(), cursor);
-        }
-        if matches!(session, SessionContext::Incremental(..)) && !new {
-            continue;
-        }
-        records += one.offsets_read();
-        bytes += size;
-        if let Some(partition) = &one.partition {
-            match params.follower {
-                None if is_traffic => partition.traffic().fetched(size),
-                None => {}
-                Some(_) => context.broker.fetches.sent_to_follower(partition, size),
-            }
-        }
-        if one.outcome.as_ref().is_ok_and(|data| data.is_from_follower) {
-            from_followers += size;
-        }
-        let topic = &one.asked.key.0;
-        let place = *places.entry(topic.clone()).or_insert_with(|| {
-            topics.push(topic_of(topic));
-            topics.len() - 1
-        });
-        if let Some(topic) = topics.get_mut(place) {
-            topic.partitions.push(partition_of(context, one, params, &mut leaders));
+impl<'a> ResponseBuilder<'a> {
+    fn new(context: &'a RequestContext, params: &'a FetchParams<'a>) -> Self {
+        Self {
+            context,
+            params,
+            is_traffic: params.follower.is_none() && !is_of_web_ui(context),
+            leaders: Vec::new(),
+            files: FilesOfSlices::default(),
+            records: 0,
+            bytes: 0,
+            remote_bytes: 0,
+            bytes_from_followers: 0,
         }
     }
-    let pause = if params.follower.is_none() {
-        if is_traffic {
-            metrics::count(Flow::FetchedRecords, records);
-            metrics::count(Flow::FetchedBytes, bytes as u64);
-            metrics::count(Flow::FollowerFetchedBytes, from_followers as u64);
+
+    /// In an incremental session the response contains only partitions with something new. The client pauses for at least `pause`.
+    fn respond(mut self, session: &SessionContext, mut fetched: Vec<Fetched>, pause: Duration) -> Response {
+        if matches!(session, SessionContext::Incremental(..)) {
+            fetched.retain(Fetched::is_new);
         }
-        context.count_bytes(Quota::ConsumerBytes, bytes).max(pause)
-    } else {
-        pause
-    };
-    FetchBody {
-        session_id: session.id(),
-        throttle_time_ms: quotas::millis(pause),
-        topics,
-        node_endpoints: node_endpoints(context, &leaders),
-        ..FetchBody::default()
+        let topics = self.topics(&mut fetched);
+
+        if self.is_traffic {
+            metrics::count(Flow::FetchedRecords, self.records);
+            metrics::count(Flow::FetchedBytes, self.bytes as u64);
+            metrics::count(Flow::FollowerFetchedBytes, self.bytes_from_followers as u64);
+        }
+        let pause = match self.params.follower {
+            None => self.context.count_bytes(Quota::ConsumerBytes, self.bytes).max(pause),
+            Some(_) => pause,
+        };
+
+        let body = FetchBody {
+            session_id: session.id(),
+            throttle_time_ms: quotas::millis(pause),
+            topics,
+            node_endpoints: node_endpoints(self.context, &self.leaders),
+            ..FetchBody::default()
+        };
+        Response { files: self.files, remote_bytes: self.remote_bytes, ..encode(self.context, &body) }
+    }
+
+    /// Lists each topic once, in the order of their first partitions.
+    fn topics(&mut self, fetched: &mut [Fetched]) -> Vec<FetchedTopic> {
+        let mut topics: Vec<FetchedTopic> = Vec::new();
+        let mut places = HashMap::default();
+        for of_topic in fetched.chunk_by_mut(Fetched::has_topic_of) {
+            let Some(key) = of_topic.first().map(|first| &first.asked.key.0) else { continue };
+            let place = *places.entry(key.clone()).or_insert_with(|| {
+                topics.push(topic_of(key));
+                topics.len() - 1
+            });
+            if let Some(topic) = topics.get_mut(place) {
+                // A partition of the response is large, so it is filled in at its place.
+                let first = topic.partitions.len();
+                topic.partitions.resize_with(first + of_topic.len(), FetchedPartition::default);
+                for (partition, one) in topic.partitions.iter_mut().skip(first).zip(of_topic) {
+                    self.fill(partition, one);
+                }
+            }
+        }
+        topics
+    }
+
+    /// Takes the records out of `fetched`.
+    #[inline]
+    fn fill(&mut self, partition: &mut FetchedPartition, fetched: &mut Fetched) {
+        partition.index = fetched.asked.key.1;
+        let data = match &mut fetched.outcome {
+            Ok(data) => data,
+            Err(error) => return self.fill_error(partition, *error),
+        };
+
+        partition.high_watermark = data.high_watermark.get();
+        partition.last_stable_offset = data.last_stable_offset.get();
+        partition.log_start_offset = data.log_start_offset.get();
+        // A `read_uncommitted` reader gets null.
+        partition.aborted_transactions = self.params.read_committed.then(Vec::new);
+
+        match &mut data.content {
+            Content::Nothing | Content::LeftOut | Content::Throttled(_) => {}
+            Content::Diverging { epoch, end } => {
+                partition.diverging_epoch = EpochEndOffset { epoch: epoch.get(), end_offset: end.get() };
+            }
+            Content::Nearest(replica) => partition.preferred_read_replica = replica.get(),
+            Content::Records(records) => {
+                self.count(records, fetched.asked.fetch_offset);
+                self.files.extend(std::mem::take(&mut records.read.files));
+                partition.records = std::mem::take(&mut records.read.chunks);
+                if let Some(transactions) = &mut partition.aborted_transactions {
+                    transactions.extend(records.aborted.iter().map(aborted));
+                }
+            }
+        }
+    }
+
+    fn count(&mut self, records: &Records, fetch_offset: i64) {
+        let bytes = records.read.size_bytes;
+        self.records += records.offsets_after(fetch_offset);
+        self.bytes += bytes;
+        self.remote_bytes += records.remote_bytes(fetch_offset);
+        if records.is_from_follower {
+            self.bytes_from_followers += bytes;
+        }
+
+        if self.is_traffic {
+            records.partition.traffic().fetched(bytes);
+        } else if self.params.follower.is_some() {
+            self.context.broker.fetches.sent_to_follower(&records.partition, bytes);
+        }
+    }
+
+    fn fill_error(&mut self, partition: &mut FetchedPartition, error: FetchError) {
+        let version = self.context.version;
+        let code = match error.code {
+            // Older clients do not know the code (`KafkaApis.maybeDownConvertStorageError`).
+            ErrorCode::KafkaStorageError if version < FIRST_VERSION_WITH_STORAGE_ERRORS => {
+                ErrorCode::NotLeaderOrFollower
+            }
+            code => code,
+        };
+        metrics::request_error(FETCH_KEY, code.code());
+
+        partition.error = code;
+        if let Some((leader, epoch)) = error.leader
+            && version >= FIRST_VERSION_WITH_ENDPOINTS
+        {
+            partition.current_leader = CurrentLeader { leader_id: leader.get(), leader_epoch: epoch.get() };
+            self.leaders.push(leader);
+        }
+        // ketcd's follower needs the bounds to continue; Kafka's sends ListOffsets.
+        if let Some((start, end)) = error.bounds
+            && self.params.follower.is_some()
+        {
+            partition.log_start_offset = start.get();
+            partition.high_watermark = end.get();
+        }
     }
 }
 
@@ -249,72 +327,6 @@ fn topic_of(key: &TopicKey) -> FetchedTopic {
     match key {
         TopicKey::Name(name) => FetchedTopic { name: text(name), ..FetchedTopic::default() },
         TopicKey::Id(id) => FetchedTopic { id: id.uuid(), ..FetchedTopic::default() },
-    }
-}
-
-fn partition_of(
-    context: &RequestContext,
-    one: Fetched,
-    params: FetchParams<'_>,
-    leaders: &mut Vec<BrokerId>,
-) -> FetchedPartition {
-    let index = one.asked.key.1;
-    match one.outcome {
-        Ok(data) => with_data(index, data, params.read_committed),
-        Err(error) => {
-            let code = match error.code {
-                // Older clients do not know the code (`KafkaApis.maybeDownConvertStorageError`).
-                ErrorCode::KafkaStorageError if context.version < FIRST_VERSION_WITH_STORAGE_ERRORS => {
-                    ErrorCode::NotLeaderOrFollower
-                }
-                code => code,
-            };
-            metrics::request_error(FETCH_KEY, code.code());
-            let mut partition = FetchedPartition::failed(index, code);
-            let leader = match code {
-                ErrorCode::FencedLeaderEpoch => {
-                    one.partition.and_then(|partition| leader_of(partition.role(), context.broker.id()))
-                }
-                _ => error.leader,
-            };
-            if let Some((leader, epoch)) = leader.filter(|_| context.version >= FIRST_VERSION_WITH_ENDPOINTS)
-            {
-                partition.current_leader =
-                    CurrentLeader { leader_id: leader.get(), leader_epoch: epoch.get() };
-                leaders.push(leader);
-            }
-            // ketcd's follower needs the bounds to continue; Kafka's sends ListOffsets.
-            if let Some((start, end)) = error.bounds.filter(|_| params.follower.is_some()) {
-                partition.log_start_offset = start.get();
-                partition.high_watermark = end.get();
-            }
-            partition
-        }
-    }
-}
-
-/// The leader of a partition in which broker `me` has `role`.
-fn leader_of(role: Role, me: BrokerId) -> Option<(BrokerId, LeaderEpoch)> {
-    match role {
-        Role::Leader { epoch } => Some((me, epoch)),
-        Role::NotLeader { leader, epoch } => leader.map(|leader| (leader, epoch)),
-    }
-}
-
-fn with_data(index: i32, data: PartitionData, read_committed: bool) -> FetchedPartition {
-    FetchedPartition {
-        high_watermark: data.high_watermark.get(),
-        last_stable_offset: data.last_stable_offset.get(),
-        log_start_offset: data.log_start_offset.get(),
-        // A `read_uncommitted` reader gets null.
-        aborted_transactions: read_committed.then(|| data.aborted.iter().map(aborted).collect()),
-        diverging_epoch: data
-            .diverging
-            .map(|(epoch, end)| EpochEndOffset { epoch: epoch.get(), end_offset: end.get() })
-            .unwrap_or_default(),
-        preferred_read_replica: data.nearest.map_or(NO_REPLICA, BrokerId::get),
-        records: data.records,
-        ..FetchedPartition::new(index)
     }
 }
 

@@ -4,14 +4,18 @@
 //! while it waits. Every change adds the partition to the watch's list, as epoll does for files, so that the cost of a fetch depends on the
 //! number of changed partitions only. The waiting task is woken once, when enough bytes are readable.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Weak};
 
+use foldhash::HashSet;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::types::TopicId;
+
+/// The number of changes for which a [`FetchWaiter`] keeps its memory.
+const KEPT_CHANGES: usize = 48;
 
 /// The topic of a partition in a fetch: by id since v13, by name before.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -45,6 +49,12 @@ pub enum Readable {
     Appended,
 }
 
+impl Readable {
+    pub const fn for_reader(is_follower: bool) -> Self {
+        if is_follower { Self::Appended } else { Self::Committed }
+    }
+}
+
 /// The changed partitions of a fetch, each once, in the order of their first change.
 #[derive(Debug, Default)]
 pub struct FetchWaiter {
@@ -69,10 +79,15 @@ impl FetchWaiter {
 
     /// Adds a changed partition without waking the task.
     pub fn mark(&self, partition: &PartitionKey) {
+        self.mark_all([partition]);
+    }
+
+    pub fn mark_all<'a>(&self, partitions: impl IntoIterator<Item = &'a PartitionKey>) {
         let mut changes = self.changes.lock();
-        if !changes.queued.contains(partition) {
-            changes.queued.insert(partition.clone());
-            changes.order.push_back(partition.clone());
+        for partition in partitions {
+            if changes.queued.insert(partition.clone()) {
+                changes.order.push_back(partition.clone());
+            }
         }
     }
 
@@ -111,7 +126,13 @@ impl FetchWaiter {
 
     /// Takes the changed partitions. Later changes are returned by the next call: call this first, then read the partitions.
     pub fn take(&self) -> Vec<PartitionKey> {
-        std::mem::take(&mut *self.changes.lock()).order.into()
+        let mut changes = self.changes.lock();
+        let taken: Vec<_> = changes.order.drain(..).collect();
+        changes.queued.clear();
+        // The next changes need no allocation, but a burst does not keep its memory.
+        changes.order.shrink_to(KEPT_CHANGES);
+        changes.queued.shrink_to(KEPT_CHANGES);
+        taken
     }
 
     /// Sets how many bytes must become readable before the task is woken; 0 for any change. Set 0 before reading the partitions, so that

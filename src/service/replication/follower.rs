@@ -34,6 +34,7 @@ pub fn position(log: &impl EpochLog) -> FetchPosition {
 ///
 /// An epoch above all epochs of the leader diverges at the leader's log end. Kafka returns OFFSET_OUT_OF_RANGE there. Between brokers
 /// this cannot happen: the leader has begun its epoch, and no follower fetches in it with records of a later epoch (rule F7).
+#[inline]
 pub fn divergence(leader: &impl EpochLog, from: FetchPosition) -> Option<(LeaderEpoch, Offset)> {
     let last = from.last_fetched_epoch.filter(|_| !mutated(Mutation::L10NoDivergence))?;
     let (epoch, end) = leader

@@ -187,8 +187,10 @@ impl Wire for Chunks {
         Ok(records.filter(|records| !records.is_empty()).into_iter().collect())
     }
 
+    #[inline]
     fn write(&self, writer: &mut Writer) {
-        writer.records(self);
+        // Most partitions of a large fetch have none.
+        if self.is_empty() { writer.length(Some(0)) } else { writer.records(self) }
     }
 }
 
@@ -214,8 +216,7 @@ impl<T: Wire> Wire for Option<Vec<T>> {
 
     fn read(reader: &mut Reader<'_>, field: &'static str) -> Result<Self, DecodeError> {
         let Some(count) = reader.length(field, true)? else { return Ok(None) };
-        // Reserves at most as much memory as the remaining bytes need, whatever the count is.
-        let mut elements = Vec::with_capacity(count.min(reader.remaining() / size_of::<T>().max(1)));
+        let mut elements = Vec::with_capacity(capacity_for::<T>(count, reader));
         for _ in 0..count {
             elements.push(T::read(reader, field)?);
         }
@@ -236,8 +237,9 @@ impl<T: Wire> Wire for SmallVec<[T; 1]> {
 
     #[inline]
     fn read(reader: &mut Reader<'_>, field: &'static str) -> Result<Self, DecodeError> {
-        let mut elements = Self::new();
-        for _ in 0..reader.length(field, false)?.unwrap_or_default() {
+        let count = reader.length(field, false)?.unwrap_or_default();
+        let mut elements = Self::with_capacity(capacity_for::<T>(count, reader));
+        for _ in 0..count {
             elements.push(T::read(reader, field)?);
         }
         Ok(elements)
@@ -288,6 +290,11 @@ impl<K: Wire + Ord, V: Wire + Ord> Wire for Option<BTreeMap<K, BTreeSet<V>>> {
             None => writer.length(None),
         }
     }
+}
+
+/// At most twice the memory of the remaining bytes, whatever the `count` is. A decoded partition has about twice its size on the wire.
+fn capacity_for<T>(count: usize, reader: &Reader<'_>) -> usize {
+    count.min(2 * reader.remaining() / size_of::<T>().max(1))
 }
 
 #[inline]

@@ -77,14 +77,15 @@ pub(in crate::protocol) fn encode(message: &impl Wire, api_key: i16, version: i1
     writer.finish()
 }
 
-/// The frame of a response: length, header and body.
+/// The frame of a response: length, header and body. `capacity` is the size of the first allocation.
 pub(in crate::protocol) fn encode_response(
     message: &impl Wire,
     api_key: i16,
     version: i16,
     correlation_id: i32,
+    capacity: usize,
 ) -> Chunks {
-    let mut writer = Writer::new(FRAME_BYTES, version, is_flexible(api_key, version));
+    let mut writer = Writer::new(capacity, version, is_flexible(api_key, version));
     writer.begin_response(api_key, correlation_id);
     message.write(&mut writer);
     writer.finish_frame()
@@ -142,6 +143,7 @@ macro_rules! message {
         }
 
         impl Default for $name {
+            #[inline]
             fn default() -> Self {
                 Self { $($field: $crate::protocol::codec::message::default_value!($($default)?),)* }
             }

@@ -147,12 +147,25 @@ impl<'a> Reader<'a> {
     #[inline]
     pub fn tagged_fields(
         &mut self,
-        mut read: impl FnMut(u32, &mut Self) -> Read<Option<&'static str>>,
+        read: impl FnMut(u32, &mut Self) -> Read<Option<&'static str>>,
     ) -> Read<()> {
         if !self.flexible {
             return Ok(());
         }
-        for _ in 0..self.varint(TAGGED_FIELDS)? {
+        match self.varint(TAGGED_FIELDS)? {
+            0 => Ok(()),
+            count => self.each_tagged_field(count, read),
+        }
+    }
+
+    /// Most structs have none, so this stays out of the loops over them.
+    #[inline(never)]
+    fn each_tagged_field(
+        &mut self,
+        count: u32,
+        mut read: impl FnMut(u32, &mut Self) -> Read<Option<&'static str>>,
+    ) -> Read<()> {
+        for _ in 0..count {
             let tag = self.varint(TAGGED_FIELDS)?;
             let length = self.varint(TAGGED_FIELDS)?;
             let size = self.fitting(length.into(), TAGGED_FIELDS, false)?.unwrap_or_default();

@@ -12,6 +12,8 @@ pub use super::leader_hints::{CurrentLeader, NodeEndpoint};
 pub use crate::protocol::codec::writer::Chunks;
 
 pub const FETCH_KEY: i16 = 1;
+/// The most bytes of a partition without its records, aborted transactions and tagged fields.
+const PARTITION_BYTES: usize = 42;
 
 message! {
     /// A whole response.
@@ -82,7 +84,9 @@ impl FetchResponse {
 
     /// As [`FetchResponse::encode`], the whole frame: length, header and body.
     pub fn encode_frame(&self, version: i16, correlation_id: i32) -> Chunks {
-        message::encode_response(self, FETCH_KEY, version, correlation_id)
+        let partitions: usize = self.topics.iter().map(|topic| topic.partitions.len()).sum();
+        let capacity = message::FRAME_BYTES + partitions * PARTITION_BYTES;
+        message::encode_response(self, FETCH_KEY, version, correlation_id, capacity)
     }
 
     /// Decodes a body. Bytes after the last field are ignored.

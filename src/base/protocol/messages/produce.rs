@@ -100,6 +100,6 @@ impl ProduceResponse {
     /// # Cost
     /// One allocation for a few partitions.
     pub fn encode_frame(&self, version: i16, correlation_id: i32) -> Chunks {
-        message::encode_response(self, PRODUCE_KEY, version, correlation_id)
+        message::encode_response(self, PRODUCE_KEY, version, correlation_id, message::FRAME_BYTES)
     }
 }

@@ -123,6 +123,6 @@ impl ShareFetchResponse {
     /// The whole frame in pieces: encoded fields alternate with the records, which are not copied.
     pub fn encode_frame(&self, version: i16, correlation_id: i32) -> Chunks {
         let key = <ShareFetch as kafka_protocol::protocol::Request>::KEY;
-        message::encode_response(self, key, version, correlation_id)
+        message::encode_response(self, key, version, correlation_id, message::FRAME_BYTES)
     }
 }

@@ -61,16 +61,31 @@ impl Topic {
 
 /// Clones share what did not change.
 #[derive(Default, Clone)]
-struct Table {
+pub struct TopicTable {
     by_name: OrdMap<TopicName, Arc<Topic>>,
     by_id: OrdMap<TopicId, Arc<Topic>>,
 }
 
+impl TopicTable {
+    pub fn by_name(&self, name: &str) -> Option<&Arc<Topic>> {
+        self.by_name.get(name)
+    }
+
+    pub fn by_id(&self, id: TopicId) -> Option<&Arc<Topic>> {
+        self.by_id.get(&id)
+    }
+}
+
 /// All topics of which this broker holds partitions.
 #[derive(Default)]
-pub struct Partitions(ArcSwap<Table>);
+pub struct Partitions(ArcSwap<TopicTable>);
 
 impl Partitions {
+    /// The topics as they are now, for a request that looks up many.
+    pub fn table(&self) -> Arc<TopicTable> {
+        self.0.load_full()
+    }
+
     pub fn topic(&self, name: &str) -> Option<Arc<Topic>> {
         self.0.load().by_name.get(name).cloned()
     }
@@ -98,7 +113,7 @@ impl Partitions {
         if put.is_empty() && removed.is_empty() {
             return;
         }
-        let mut table = Table::clone(&self.0.load());
+        let mut table = TopicTable::clone(&self.0.load());
         for id in removed {
             if let Some(topic) = table.by_id.remove(id)
                 && table.by_name.get(&topic.name).is_some_and(|named| named.id == *id)

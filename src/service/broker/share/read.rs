@@ -3,7 +3,8 @@
 use bytes::Bytes;
 
 use super::loaded::{LeaderPartition, PendingWrites};
-use crate::broker::fetch::{FetchError, read_with_aborted};
+use crate::broker::fetch::FetchError;
+use crate::broker::fetch::read::read_with_aborted;
 use crate::coordinator::share::partition::{Acquisition, LogBatch, SharePartition, Step};
 use crate::log::{AbortedTransaction, Read, ReadError, ReadOptions};
 use crate::protocol::error::ErrorCode;

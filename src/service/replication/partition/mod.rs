@@ -92,6 +92,8 @@ pub struct Partition {
     topic_id: TopicId,
     log: Arc<Log>,
     tier: ArcSwapOption<Tier>,
+    /// Each fetch asks each partition for its start, and this is cheaper to load than `tier`.
+    has_had_tier: AtomicBool,
     log_restore: ArcSwapOption<LogRestore>,
     clock: Clock,
     /// Lock order: this one, then the log's locks, then `active`, then those of the waiting requests.
@@ -196,6 +198,7 @@ impl Partition {
                 topic_id,
                 log,
                 tier: ArcSwapOption::empty(),
+                has_had_tier: AtomicBool::new(false),
                 log_restore: ArcSwapOption::empty(),
                 clock,
                 assigned: RwLock::new(Assigned {
@@ -354,6 +357,7 @@ impl EpochLog for Log {
 }
 
 /// Checks that a request has the current leader epoch (rule L8); `None`: the request has no epoch.
+#[inline]
 fn check_epoch(got: Option<LeaderEpoch>, current: LeaderEpoch) -> Result<(), PartitionError> {
     match got {
         Some(got) if got < current => Err(PartitionError::FencedLeaderEpoch { got, current }),

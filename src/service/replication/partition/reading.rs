@@ -19,6 +19,7 @@ pub enum Source {
 
 impl Partition {
     /// Checks that a consumer with `current_leader_epoch` may read here. A follower serves consumers while it has a leader.
+    #[inline]
     pub fn check_source(&self, current_leader_epoch: Option<LeaderEpoch>) -> Result<Source, PartitionError> {
         let assigned = self.assigned.read();
         check_epoch(current_leader_epoch, assigned.role.epoch())?;

@@ -226,6 +226,12 @@ impl Partition {
         }))
     }
 
+    /// Whether [`Partition::ready`] has something to do.
+    #[inline]
+    pub fn is_role_starting(&self) -> bool {
+        matches!(*self.active.lock(), ActiveRole::Starting(_))
+    }
+
     /// The id of the start that is in progress.
     pub(super) fn starting(&self) -> Option<Arc<RoleTransition>> {
         match &*self.active.lock() {

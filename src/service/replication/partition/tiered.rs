@@ -30,6 +30,9 @@ impl Partition {
 
     /// To be called before [`Partition::apply`].
     pub fn set_tier(&self, tier: Option<Arc<Tier>>) {
+        if tier.is_some() {
+            self.has_had_tier.store(true, Ordering::Release);
+        }
         self.tier.swap(tier).inspect(|earlier| earlier.resign());
         self.end_waits();
     }
@@ -40,9 +43,17 @@ impl Partition {
     }
 
     /// The first offset that clients can read, in either tier. `None` while that is unknown (rule R4).
+    #[inline]
     pub fn start(&self) -> Option<Offset> {
         // ORDER: the manifest has all that was evicted before.
         let local_start = self.log.log_start_offset();
+        if !self.has_had_tier.load(Ordering::Acquire) {
+            return Some(local_start);
+        }
+        self.start_in_either_tier(local_start)
+    }
+
+    fn start_in_either_tier(&self, local_start: Offset) -> Option<Offset> {
         if self.tier.load().is_none() {
             return Some(local_start);
         }
@@ -50,6 +61,7 @@ impl Partition {
     }
 
     /// A lower bound of [`Partition::start`], for responses that do not wait for the store.
+    #[inline]
     pub fn start_or_zero(&self) -> Offset {
         self.start().unwrap_or_default()
     }

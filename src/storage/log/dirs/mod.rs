@@ -252,6 +252,11 @@ impl LogDirs {
         self.shared.health_changed.notified().await;
     }
 
+    /// Whether a directory has failed, so that its logs cannot be read.
+    pub fn has_failed_directory(&self) -> bool {
+        self.shared.log_dirs.iter().any(|log_dir| log_dir.check().is_err())
+    }
+
     /// Ids of the directories that take no records: they failed, hang or are about to, are full, or cannot be written.
     pub fn offline(&self) -> Vec<Uuid> {
         let is_offline =

@@ -141,16 +141,19 @@ impl Log {
 
     /// Offset of the first record that may be read here. Grows by retention, DeleteRecords and tiering: a tiered partition has earlier
     /// records in the bucket.
+    #[inline]
     pub fn log_start_offset(&self) -> Offset {
         offset(self.log_start.load(Ordering::Acquire))
     }
 
     /// Offset that the next record gets. Only a lower bound before [`Log::ready`] has succeeded once.
+    #[inline]
     pub fn log_end_offset(&self) -> Offset {
         offset(self.log_end.load(Ordering::Acquire))
     }
 
     /// End of the committed records, as last set by [`Log::update_high_watermark`].
+    #[inline]
     pub fn high_watermark(&self) -> Offset {
         offset(self.high_watermark.load(Ordering::Acquire))
     }
@@ -190,6 +193,7 @@ impl Log {
     }
 
     /// Whether the log's offsets are known. Otherwise the log must be opened first, for example after an unclean stop.
+    #[inline]
     pub fn is_recovered(&self) -> bool {
         self.recovered.load(Ordering::Acquire)
     }

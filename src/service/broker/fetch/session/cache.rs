@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{FetchPartition, Session, SessionContext, SessionError, SessionFetch, SessionRequest};
 use crate::broker::fetch::Fetches;
-use crate::replication::fetch_waiter::{FetchWaiter, PartitionKey};
+use crate::replication::fetch_waiter::PartitionKey;
 use crate::types::random;
 
 /// A session that was not used for this time is removed (Kafka's `min.incremental.fetch.session.eviction.ms`).
@@ -96,7 +96,7 @@ impl FetchSessions {
             self.slots.lock().remove(request.id);
             let is_asked_for = request.epoch == 0 && !wanted.is_empty();
             let current = if is_asked_for { self.open(request, &wanted, now) } else { None };
-            let sessionless = || SessionContext::Sessionless(wanted, FetchWaiter::new(request.readable()));
+            let sessionless = || SessionContext::Sessionless(wanted);
             return Ok(current.map_or_else(sessionless, SessionContext::Full));
         }
         self.next(request, wanted, forgotten, now).map(SessionContext::Incremental)
@@ -161,9 +161,9 @@ impl FetchSessions {
         session.epoch.send_replace(epoch);
         let is_changed = !(wanted.is_empty() && forgotten.is_empty());
         forgotten.iter().for_each(|key| session.remove(key));
+        // They are marked as changed in the session, because the next request may arrive before this one has read them.
+        session.watch.mark_all(wanted.iter().map(|partition| &partition.key));
         for partition in wanted {
-            // Mark it as changed in the session, because the next request may arrive before this one has read it.
-            session.watch.mark(&partition.key);
             session.put(partition);
         }
         let size_bytes = session.size_bytes();

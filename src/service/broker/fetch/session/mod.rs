@@ -5,17 +5,17 @@
 //! look-up. [`cache`] limits the number and the size of sessions.
 //!
 //! A session is notified of changes of its partitions ([`FetchWaiter`]), so that the cost of a fetch depends on the number of changes and not
-//! on the number of partitions. The others are read from time to time ([`SessionContext::to_read`]), for changes without a notification
+//! on the number of partitions. The others are read from time to time ([`SessionFetch::to_read`]), for changes without a notification
 //! such as a log start that retention has moved.
 
 pub mod cache;
 #[cfg(test)]
 mod tests;
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use foldhash::HashMap;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
@@ -86,9 +86,9 @@ impl Session {
             uses_ids: request.uses_ids,
             epoch: watch::Sender::new(1),
             partitions: Vec::new(),
-            places: HashMap::new(),
+            places: HashMap::default(),
             names_bytes: 0,
-            watch: FetchWaiter::new(request.readable()),
+            watch: FetchWaiter::new(Readable::for_reader(request.follower)),
             read_all: None,
             read_next: 0,
         }
@@ -129,7 +129,7 @@ impl Session {
         &self.partitions
     }
 
-    /// Takes the partitions for [`SessionContext::to_read`].
+    /// Takes the partitions for [`SessionFetch::to_read`].
     fn take_changed(
         &mut self,
         reader: Option<ReplicaEntry>,
@@ -167,12 +167,6 @@ pub struct SessionRequest {
     pub follower: bool,
 }
 
-impl SessionRequest {
-    const fn readable(self) -> Readable {
-        if self.follower { Readable::Appended } else { Readable::Committed }
-    }
-}
-
 /// Why a session cannot continue (KIP-227).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SessionError {
@@ -206,7 +200,7 @@ impl SessionError {
 #[derive(Debug, Clone)]
 pub enum SessionContext {
     /// No session: read these partitions, and return each of them and session id 0.
-    Sessionless(Vec<FetchPartition>, Arc<FetchWaiter>),
+    Sessionless(Vec<FetchPartition>),
     /// The first fetch of a session: return every partition, and the new session id.
     Full(SessionFetch),
     /// A later fetch: return only partitions with something new.
@@ -230,46 +224,8 @@ impl SessionContext {
     /// Whether the request reads no partition.
     pub fn is_empty(&self) -> bool {
         match self {
-            Self::Sessionless(partitions, _) => partitions.is_empty(),
+            Self::Sessionless(partitions) => partitions.is_empty(),
             Self::Full(current) | Self::Incremental(current) => current.session().partitions.is_empty(),
-        }
-    }
-
-    /// Changes of the partitions.
-    pub fn watch(&self) -> Arc<FetchWaiter> {
-        match self {
-            Self::Sessionless(_, watch) => Arc::clone(watch),
-            Self::Full(current) | Self::Incremental(current) => Arc::clone(&current.session().watch),
-        }
-    }
-
-    /// Returns the partitions that a fetch of the follower `reader`, or a consumer's, must read next. In a session these are the ones that
-    /// were named or changed, and every `at_least_every` the others, at most [`READ_AGAIN_MAX`]. `None` if the session's next request
-    /// has arrived: it reads them instead.
-    pub fn to_read(
-        &self,
-        reader: Option<ReplicaEntry>,
-        now: Duration,
-        at_least_every: Duration,
-    ) -> Option<Vec<FetchPartition>> {
-        match self {
-            Self::Sessionless(partitions, _) => Some(partitions.clone()),
-            Self::Full(current) | Self::Incremental(current) => {
-                Some(current.session_if_current()?.take_changed(reader, now, at_least_every))
-            }
-        }
-    }
-
-    /// Completes when the client has sent the next request of the session: the response to this one is then due immediately.
-    pub fn superseded(&self) -> impl Future<Output = ()> + Send + use<> {
-        let next = self.current().map(|current| (current.session().epoch.subscribe(), current.epoch));
-        async move {
-            if let Some((mut next, expected)) = next
-                && next.wait_for(|epoch| *epoch != expected).await.is_ok()
-            {
-                return;
-            }
-            std::future::pending().await
         }
     }
 }
@@ -293,14 +249,43 @@ impl SessionFetch {
         Some(self.session()).filter(|session| *session.epoch.borrow() == self.epoch)
     }
 
-    /// Stores the offsets that the response to this request contains for a partition, and where its read ended. Does nothing if the next
+    /// Changes of the partitions.
+    pub fn watch(&self) -> Arc<FetchWaiter> {
+        Arc::clone(&self.session().watch)
+    }
+
+    /// Returns the partitions that a fetch of the follower `reader`, or a consumer's, must read next: the ones that were named or changed,
+    /// and every `at_least_every` the others, at most [`READ_AGAIN_MAX`]. `None` if the session's next request has arrived: it reads them
+    /// instead.
+    pub fn to_read(
+        &self,
+        reader: Option<ReplicaEntry>,
+        now: Duration,
+        at_least_every: Duration,
+    ) -> Option<Vec<FetchPartition>> {
+        Some(self.session_if_current()?.take_changed(reader, now, at_least_every))
+    }
+
+    /// Completes when the client has sent the next request of the session: the response to this one is then due immediately.
+    pub async fn superseded(&self) {
+        let mut next = self.session().epoch.subscribe();
+        // The sender is in the session, which this request keeps alive.
+        let _ = next.wait_for(|epoch| *epoch != self.epoch).await;
+    }
+
+    /// Stores for each partition the offsets that the response to this request contains, and where its read ended. Does nothing if the next
     /// request has arrived: the client may ignore this response, so the next one must contain the offsets again.
-    pub fn note_sent(&self, key: &PartitionKey, sent: Option<(Offset, Offset)>, cursor: Option<ResumeAt>) {
+    pub fn note_sent<'a>(
+        &self,
+        partitions: impl IntoIterator<Item = (&'a PartitionKey, Option<(Offset, Offset)>, Option<ResumeAt>)>,
+    ) {
         let Some(mut session) = self.session_if_current() else { return };
-        let Some(place) = session.places.get(key).copied() else { return };
-        if let Some(held) = session.partitions.get_mut(place) {
-            held.sent = sent;
-            held.cursor = cursor.or(held.cursor);
+        for (key, sent, cursor) in partitions {
+            let Some(place) = session.places.get(key).copied() else { continue };
+            if let Some(held) = session.partitions.get_mut(place) {
+                held.sent = sent;
+                held.cursor = cursor.or(held.cursor);
+            }
         }
     }
 }

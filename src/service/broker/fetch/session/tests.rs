@@ -171,13 +171,14 @@ fn follower_reads_changed_and_named_partitions_and_periodically_all() {
         sessions.begin(request, named, &[], Duration::ZERO).unwrap()
     };
     let inspect = |context: &SessionContext, epoch: i64, at: u64| {
-        let found = context.to_read(Some(follower(epoch)), Duration::from_millis(at), EVERY);
+        let found =
+            context.current().unwrap().to_read(Some(follower(epoch)), Duration::from_millis(at), EVERY);
         found.map(|partitions| indexes(&partitions))
     };
     let context = asks(0, 0, &[0, 1, 2, 3]);
     assert_eq!(inspect(&context, 9, 0), Some(vec![0, 1, 2, 3]), "the first time");
     assert_eq!(inspect(&context, 9, 10), Some(vec![]));
-    let watch = context.watch();
+    let watch = context.current().unwrap().watch();
     for index in [2, 1, 7] {
         watch.mark(&by_id(index).key);
     }
@@ -201,7 +202,7 @@ fn offsets_are_sent_again_after_leader_epoch_changes() {
     let sessions = FetchSessions::new(1, BYTES);
     let context = sessions.begin(request(0, 0), vec![wanted(0, 0)], &[], Duration::ZERO).unwrap();
     let sent = Some((Offset::ZERO, Offset::ZERO));
-    context.current().unwrap().note_sent(&named(0), sent, None);
+    context.current().unwrap().note_sent([(&named(0), sent, None)]);
     for (number, epoch, still_sent) in [(1, None, sent), (2, Some(LeaderEpoch(1)), None)] {
         let named = vec![FetchPartition { current_leader_epoch: epoch, ..wanted(0, 0) }];
         let context = sessions.begin(request(context.id(), number), named, &[], Duration::ZERO).unwrap();
@@ -215,9 +216,9 @@ fn offsets_in_response_to_superseded_request_are_sent_again() {
     let context = sessions.begin(request(0, 0), vec![wanted(0, 0)], &[], Duration::ZERO).unwrap();
     let later = sessions.begin(request(context.id(), 1), vec![], &[], Duration::ZERO).unwrap();
     let sent = Some((Offset::ZERO, Offset::ZERO));
-    context.current().unwrap().note_sent(&named(0), sent, None);
+    context.current().unwrap().note_sent([(&named(0), sent, None)]);
     assert_eq!(partitions(&later)[0].sent, None);
-    later.current().unwrap().note_sent(&named(0), sent, None);
+    later.current().unwrap().note_sent([(&named(0), sent, None)]);
     assert_eq!(partitions(&later)[0].sent, sent);
 }
 
@@ -227,10 +228,12 @@ fn unchanged_partitions_of_large_session_are_read_in_turns() {
     let most = i32::try_from(READ_AGAIN_MAX).unwrap();
     let named = (0..most + 10).map(by_id).collect();
     let context = FetchSessions::new(1, BYTES).begin(request, named, &[], Duration::ZERO).unwrap();
-    let read = |current: u32| indexes(&context.to_read(Some(follower(9)), EVERY * current, EVERY).unwrap());
+    let read = |current: u32| {
+        indexes(&context.current().unwrap().to_read(Some(follower(9)), EVERY * current, EVERY).unwrap())
+    };
     assert_eq!(read(0), Vec::from_iter(0..most + 10));
     assert_eq!(read(1), Vec::from_iter(0..most));
-    context.watch().mark(&by_id(3).key);
+    context.current().unwrap().watch().mark(&by_id(3).key);
     assert_eq!(read(2), Vec::from_iter((most..most + 10).chain([3])));
     assert_eq!(read(3), Vec::from_iter(0..most));
 }

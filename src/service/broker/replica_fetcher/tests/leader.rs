@@ -188,11 +188,11 @@ impl Leader {
                 return tokio::spawn(std::future::ready(frame(&refused)));
             }
         };
-        let superseded = session.superseded();
         let leader = Arc::clone(self);
         let wait = Duration::from_millis(request.max_wait_ms.unsigned_abs().into());
         tokio::spawn(async move {
             let deadline = tokio::time::sleep(wait);
+            let superseded = session.current().unwrap().superseded();
             tokio::pin!(deadline, superseded);
             loop {
                 let responses = leader.respond(from, &session, &partitions).await;
@@ -243,7 +243,7 @@ impl Leader {
             let current = session.current().unwrap();
             let held = current.session().partitions().to_vec();
             let before = held.iter().find(|it| it.key == asked.key).and_then(|it| it.sent);
-            current.note_sent(&asked.key, offsets, None);
+            current.note_sent([(&asked.key, offsets, None)]);
             if is_new || before != offsets {
                 responses.push(one);
             }

@@ -438,7 +438,7 @@ impl Worker {
                 last_fetched_epoch: position.last_fetched_epoch.map_or(-1, LeaderEpoch::get),
                 log_start_offset: log.log_start_offset().get(),
                 max_bytes: self.shared.keys.fetch_max_bytes,
-                high_watermark: log.high_watermark().get(),
+                // The high watermark is left out. No leader reads it, and each change would name the partition once more.
                 ..FetchPartition::default()
             };
             self.session.put(key, asked);

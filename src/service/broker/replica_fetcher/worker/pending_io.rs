@@ -21,6 +21,10 @@ impl Worker {
     /// Waits briefly for pending disk accesses: most take less time than a request. The session leaves out the partitions that are still
     /// busy.
     pub(super) async fn wait_for_disks(&mut self) {
+        if self.jobs.is_empty() {
+            return;
+        }
+
         let until = tokio::time::Instant::now() + DISK_GRACE;
         while !self.jobs.is_empty() {
             tokio::select! {

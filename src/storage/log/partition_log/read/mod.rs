@@ -117,6 +117,15 @@ impl Log {
         }
     }
 
+    /// Whether a read from `from` to `end` would succeed without records, if the log's directory is online. This costs much less than that
+    /// read, and does not count as a use of the log.
+    #[inline]
+    pub fn is_empty_read(&self, from: Offset, end: Offset) -> bool {
+        from == end
+            && (self.log_start_offset()..=self.log_end_offset()).contains(&from)
+            && self.is_recovered()
+    }
+
     /// Repeats `step` until it has all that it needs. Waits for the disk.
     pub(in crate::log) fn retry<T>(
         &self,

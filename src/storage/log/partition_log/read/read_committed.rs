@@ -40,11 +40,16 @@ impl UnstableOffsets {
 impl Log {
     /// End of the records that `read_committed` consumers may read: the high watermark, or the first offset of the first transaction
     /// whose outcome is not committed.
+    #[inline]
     pub fn last_stable_offset(&self) -> Offset {
         let high_watermark = self.high_watermark();
         if self.undecided.from.load(Ordering::Acquire) >= high_watermark.get() {
             return high_watermark;
         }
+        self.first_undecided_before(high_watermark)
+    }
+
+    fn first_undecided_before(&self, high_watermark: Offset) -> Offset {
         let mut undecided = self.undecided.transactions.lock();
         let first = undecided.first(high_watermark.get()).unwrap_or(i64::MAX);
         self.undecided.from.store(first, Ordering::Release);
