@@ -2,7 +2,8 @@
 //! Prints a table in markdown and writes it, with every run, to `target/bench-peers`.
 //!
 //! `KETCD_BENCH_ROUNDS` is the number of rounds (5), `KETCD_BENCH_SECONDS` the measured time of each load (3). Names of loads
-//! as arguments select some: `cargo bench -p ketcd --bench peers -- large durable`. `KETCD_BENCH_KAFKA=0` leaves Kafka out.
+//! as arguments select some: `cargo bench -p ketcd --bench peers -- large durable`. `application-` selects all whose
+//! names begin so. `KETCD_BENCH_KAFKA=0` leaves Kafka out, and `KETCD_BENCH_EARLIER=PATH` adds another build of ketcd.
 //!
 //! CPU time is that of the whole machine without the client's. So it includes kernel threads, which write the records to the disk. The
 //! machine must be idle otherwise; its CPU use without load is the first row.
@@ -14,35 +15,55 @@
     clippy::disallowed_methods
 )]
 
+mod application;
 mod behind;
+mod cluster;
 mod cpu;
 mod loads;
 mod machine;
 mod share;
 mod table;
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use application::Application;
+use cluster::Cluster;
+use harness::Broker;
 use harness::certificates::Authority;
-use harness::measure::{fill_page_cache, start_broker};
-use harness::{Broker, Ports};
+use harness::measure::{fill_page_cache, program, start_program};
 use loads::Load;
 use table::Table;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+const EARLIER: &str = "KETCD_BENCH_EARLIER";
 
 /// The measured brokers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Subject {
     Ketcd,
+    /// The program of [`EARLIER`].
+    Earlier,
     Kafka,
 }
 
 impl Subject {
+    fn chosen() -> Vec<Self> {
+        let mut subjects = vec![Self::Ketcd];
+        if std::env::var_os(EARLIER).is_some() {
+            subjects.push(Self::Earlier);
+        }
+        if number("KETCD_BENCH_KAFKA", 1) != 0 {
+            subjects.push(Self::Kafka);
+        }
+        subjects
+    }
+
     const fn name(self) -> &'static str {
         match self {
             Self::Ketcd => "ketcd",
+            Self::Earlier => "earlier",
             Self::Kafka => "Kafka",
         }
     }
@@ -50,7 +71,7 @@ impl Subject {
     /// The setting of a topic with which every acknowledgement waits for a sync.
     const fn sync_setting(self) -> &'static str {
         match self {
-            Self::Ketcd => "ketcd.flush=ack",
+            Self::Ketcd | Self::Earlier => "ketcd.flush=ack",
             Self::Kafka => "flush.messages=1",
         }
     }
@@ -64,24 +85,13 @@ impl Subject {
             "share.coordinator.state.topic.min.isr=1",
         ];
         match self {
-            Self::Ketcd => start_broker(data, &arguments),
+            Self::Ketcd | Self::Earlier => start_program(self.program(), data, &arguments),
             Self::Kafka => Broker::kafka(data, &[&one_replica, &arguments[..]].concat()).started(),
         }
     }
 
-    /// Starts three brokers. The first one is the address of clients.
-    fn start_cluster(self, data: &Path) -> Vec<Broker> {
-        if self == Self::Ketcd {
-            return vec![start_broker(data, &["--nodes", "3"])];
-        }
-        let controller = Ports::reserve();
-        let port = controller.first().to_string();
-        let node = |number: &str| {
-            let data = data.join(number);
-            std::fs::create_dir(&data).expect("a directory");
-            Broker::kafka(&data, &["--node", number, "--controller", &port]).started()
-        };
-        ["1", "2", "3"].map(node).into()
+    fn program(self) -> OsString {
+        if self == Self::Earlier { std::env::var_os(EARLIER).expect("it is set") } else { program() }
     }
 }
 
@@ -94,7 +104,10 @@ fn main() {
     let asked: Vec<String> =
         std::env::args().skip(1).filter(|argument| !argument.starts_with("--")).collect();
     let seconds = number("KETCD_BENCH_SECONDS", 3);
-    let is_chosen = |name: &str| asked.is_empty() || asked.iter().any(|asked| asked == name);
+    let is_chosen = |name: &str| {
+        let selects = |asked: &String| asked == name || (asked.ends_with('-') && name.starts_with(asked));
+        asked.is_empty() || asked.iter().any(selects)
+    };
     let chosen = |mut loads: Vec<Load>| {
         loads.retain(|load| is_chosen(load.name));
         loads
@@ -107,10 +120,15 @@ fn main() {
     let mut table = Table::default();
     for round in 0..number("KETCD_BENCH_ROUNDS", 5) {
         machine::measure(directory().path(), &mut table);
-        // Each broker is first in half of the rounds: the second one finds memory in another state.
-        let mut order = vec![Subject::Ketcd, Subject::Kafka];
-        order.rotate_left((round % 2) as usize);
-        order.retain(|subject| *subject == Subject::Ketcd || number("KETCD_BENCH_KAFKA", 1) != 0);
+        // The brokers take turns to be first: the next one finds memory in another state.
+        let mut order = Subject::chosen();
+        let first = round as usize % order.len();
+        order.rotate_left(first);
+        for load in Application::all().into_iter().filter(|load| is_chosen(&load.name())) {
+            for &subject in &order {
+                load.measure(subject, directory().path(), &tls, &mut table);
+            }
+        }
         for &subject in &order {
             measure(subject, &chosen(Load::all(seconds, subject.sync_setting())), &folder, &mut table);
         }
@@ -214,14 +232,12 @@ fn measure_cluster(subject: Subject, loads: &[Load], folder: &Path, table: &mut 
         return;
     }
     let data = tempfile::tempdir_in(folder).expect("a directory");
-    let brokers = subject.start_cluster(data.path());
-    run(subject, loads, &brokers[0], data.path(), table);
-    stop_cluster(brokers);
+    let cluster = Cluster::start(subject, data.path(), None);
+    run(subject, loads, cluster.first(), data.path(), table);
 }
 
-fn stop_cluster(brokers: Vec<Broker>) {
-    // The first node of Kafka is the controller: the others need it to stop.
-    for mut broker in brokers.into_iter().rev() {
-        broker.stop();
-    }
+/// The arguments with which a command of ketcd reaches a broker.
+fn connect(broker: &Broker, tls: Option<&Tls>) -> String {
+    let file = tls.map(|tls| format!("--command-config={}", tls.client_file.display()));
+    format!("-b {} {}", broker.bootstrap(), file.unwrap_or_default())
 }

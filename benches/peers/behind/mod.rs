@@ -17,9 +17,10 @@ use serde_json::Value;
 
 use self::reader::Reader;
 use self::sendfile::Files;
+use crate::cluster::Cluster;
 use crate::loads::{ketcd, librdkafka};
 use crate::table::{Figure, LOOP, Table};
-use crate::{Subject, Tls, cpu, machine};
+use crate::{Subject, Tls, connect, cpu, machine};
 
 const TOPIC: &str = "behind";
 const RECORDS: usize = 2_000_000;
@@ -131,14 +132,13 @@ impl Behind {
     }
 
     fn measure_copy(self, subject: Subject, data: &Path, table: &mut Table) {
-        let brokers = subject.start_cluster(data);
-        let connect = connect(&brokers[0], None);
+        let cluster = Cluster::start(subject, data, None);
+        let connect = connect(cluster.first(), None);
         ketcd(&format!("topic create {TOPIC} -p 1 -r 1 {connect}"));
         self.write(&connect, data);
         let begun = Instant::now();
         ketcd(&format!("topic reassign {TOPIC} --replication-factor 2 --wait {connect}"));
         table.add(subject.name(), self.figure("until it is in sync", "s", begun.elapsed().as_secs_f64()));
-        crate::stop_cluster(brokers);
     }
 
     /// The loop reads beside the same broker, which shows what any such reader takes from the other processes of this machine.
@@ -203,12 +203,6 @@ impl Behind {
     fn figure(self, what: &str, unit: &'static str, value: f64) -> Figure {
         Figure::new(&format!("2 GB read once, {}: {what}", self.title), unit, value)
     }
-}
-
-/// The arguments with which a command of ketcd reaches a broker.
-fn connect(broker: &Broker, tls: Option<&Tls>) -> String {
-    let file = tls.map(|tls| format!("--command-config={}", tls.client_file.display()));
-    format!("-b {} {}", broker.bootstrap(), file.unwrap_or_default())
 }
 
 /// Restarts a broker, with none of its records in memory.

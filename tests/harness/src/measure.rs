@@ -16,11 +16,16 @@ pub fn program() -> OsString {
 
 /// Starts `dev` of [`program()`]. `KETCD_BENCH_ARGS` are further arguments, for example `--set group.initial.rebalance.delay.ms=3000`.
 pub fn start_broker(data: &Path, arguments: &[&str]) -> Broker {
+    start_program(program(), data, arguments)
+}
+
+/// As [`start_broker`], with another program.
+pub fn start_program(program: OsString, data: &Path, arguments: &[&str]) -> Broker {
     let more = std::env::var("KETCD_BENCH_ARGS").unwrap_or_default();
     let arguments =
         [&["--log-level", "error"], arguments, &more.split_whitespace().collect::<Vec<_>>()].concat();
     let mut broker = Broker::dev_with_defaults(data, &arguments);
-    broker.set_program(program());
+    broker.set_program(program);
     broker.started()
 }
 
