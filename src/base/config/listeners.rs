@@ -10,6 +10,8 @@ use super::security;
 use super::sources::origin::Origin;
 use crate::security::sasl::listener::SecurityProtocol;
 
+const PROTOCOL_MAP: &str = "listener.security.protocol.map";
+
 /// One `NAME://host:port`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Endpoint {
@@ -194,17 +196,13 @@ fn protocols(
     controllers: &BTreeSet<String>,
     problems: &mut Vec<Problem>,
 ) -> BTreeMap<String, SecurityProtocol> {
-    let key = "listener.security.protocol.map";
-    let text = settings.text(key).unwrap_or_default();
     let mut map: BTreeMap<String, SecurityProtocol> = BTreeMap::new();
-    for entry in text.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
-        if let Some((name, protocol)) = entry.split_once(':')
-            && let Some(protocol) = SecurityProtocol::named(&protocol.trim().to_ascii_uppercase())
-        {
-            map.insert(name.trim().to_ascii_uppercase(), protocol);
+    for entry in entries_of_protocol_map(settings) {
+        if let Some((name, protocol)) = parse_protocol_entry(&entry) {
+            map.insert(name, protocol);
         } else {
             let known = SecurityProtocol::ALL.map(SecurityProtocol::name).join(", ");
-            let problem = settings.error(key, &format!("has {entry:?}, which is not NAME:PROTOCOL"));
+            let problem = settings.error(PROTOCOL_MAP, &format!("has {entry:?}, which is not NAME:PROTOCOL"));
             problems.push(problem.help(format!("protocols are {known}")));
         }
     }
@@ -217,6 +215,25 @@ fn protocols(
         );
     }
     map
+}
+
+/// The protocol that `listener.security.protocol.map` gives a listener, or else the one that it is named after.
+pub fn protocol_of_listener(settings: &Settings, name: &str) -> Option<SecurityProtocol> {
+    let name = name.trim().to_ascii_uppercase();
+    let entries = entries_of_protocol_map(settings);
+    let mut map: BTreeMap<_, _> = entries.iter().filter_map(|entry| parse_protocol_entry(entry)).collect();
+    map.remove(&name).or_else(|| SecurityProtocol::named(&name))
+}
+
+fn entries_of_protocol_map(settings: &Settings) -> Vec<String> {
+    let text = settings.text(PROTOCOL_MAP).unwrap_or_default();
+    text.split(',').map(str::trim).filter(|entry| !entry.is_empty()).map(str::to_owned).collect()
+}
+
+fn parse_protocol_entry(entry: &str) -> Option<(String, SecurityProtocol)> {
+    let (name, protocol) = entry.split_once(':')?;
+    let protocol = SecurityProtocol::named(&protocol.trim().to_ascii_uppercase())?;
+    Some((name.trim().to_ascii_uppercase(), protocol))
 }
 
 /// The map with an entry for each listener: those of `known`, else PLAINTEXT.

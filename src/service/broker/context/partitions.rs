@@ -87,11 +87,11 @@ impl Partitions {
     }
 
     pub fn topic(&self, name: &str) -> Option<Arc<Topic>> {
-        self.0.load().by_name.get(name).cloned()
+        self.0.load().by_name(name).cloned()
     }
 
     pub fn topic_by_id(&self, id: TopicId) -> Option<Arc<Topic>> {
-        self.0.load().by_id.get(&id).cloned()
+        self.0.load().by_id(id).cloned()
     }
 
     pub fn partition(&self, topic: &str, index: i32) -> Option<Arc<Partition>> {

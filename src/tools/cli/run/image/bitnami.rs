@@ -3,8 +3,9 @@
 use std::path::Path;
 
 use crate::admin::{Error, ErrorKind, Outcome};
-use crate::config::{self, LoadOptions, Settings};
+use crate::config::{self, LoadOptions, Settings, protocol_of_listener};
 use crate::security::password_in;
+use crate::security::sasl::listener::SecurityProtocol;
 
 /// Where Compose files mount settings. The last one wins.
 const FOLDERS: [&str; 2] = ["/bitnami/kafka/config", "/opt/bitnami/kafka/config"];
@@ -147,13 +148,9 @@ impl Defaults<'_> {
 
     /// A listener with SASL_SSL ignores the broker's `ssl.client.auth`.
     fn has_ssl_listener(&self) -> bool {
-        let protocols = self.settings.text("listener.security.protocol.map").unwrap_or_default();
         let is_ssl = |listener: String| {
             let name = listener.split(':').next().unwrap_or_default();
-            name.eq_ignore_ascii_case("SSL")
-                || protocols.split(',').any(|entry| {
-                    entry.replace(char::is_whitespace, "").eq_ignore_ascii_case(&format!("{name}:SSL"))
-                })
+            protocol_of_listener(&self.settings, name) == Some(SecurityProtocol::Ssl)
         };
         ["listeners", "advertised.listeners"].into_iter().flat_map(|key| self.settings.list(key)).any(is_ssl)
     }

@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use tokio::signal::unix::{Signal, SignalKind};
 
 use super::plan::MemberPlan;
-use super::quorum::{Address, Quorum, REQUEST_TIMEOUT, Voter};
+use super::quorum::{Address, Quorum, REQUEST_TIMEOUT, RETRY_PAUSE, Voter, lacks_quorum};
 use crate::cli::meta::join::{Member, initial_cluster_state};
 use crate::cli::prelude::*;
 use crate::cli::signals::listen_for;
@@ -136,8 +136,8 @@ async fn wait_while_earlier_cluster_lacks_quorum(quorum: &Quorum, member: &Membe
     tokio::time::sleep(OTHERS_START_WITHIN).await;
 
     let stored = quorum.client().stored()?;
-    while is_remembered(quorum, member.peer_url).await && stored.list("").await.is_err() {
-        tokio::time::sleep(Duration::from_secs(1)).await;
+    while is_remembered(quorum, member.peer_url).await && lacks_quorum(&stored).await {
+        tokio::time::sleep(RETRY_PAUSE).await;
     }
     Ok(())
 }

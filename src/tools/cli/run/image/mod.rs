@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use self::member::Etcd;
 use self::plan::{Container, MemberPlan, Plan};
-use self::quorum::Quorum;
+use self::quorum::{Quorum, RETRY_PAUSE, lacks_quorum};
 use super::{BrokerArgs, WebUi, load, run};
 use crate::cli::config::refuse;
 use crate::cli::prelude::*;
@@ -132,11 +132,10 @@ async fn prepare_etcd(
 }
 
 async fn until_quorum_works(quorum: &Quorum) -> Outcome {
-    let etcd = quorum.client();
-    let stored = etcd.stored()?;
-    // An etcd that refuses this read is running, and the broker has its login.
-    let _ =
-        retry(Some(Duration::MAX), async || stored.list("").await.map_err(|error| etcd.error(&error))).await;
+    let stored = quorum.client().stored()?;
+    while lacks_quorum(&stored).await {
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
     Ok(())
 }
 

@@ -2,8 +2,7 @@
 
 use super::quorum::{Address, Quorum, Voter};
 use crate::admin::{Error, ErrorKind, Outcome};
-use crate::config::Settings;
-use crate::security::sasl::listener::SecurityProtocol;
+use crate::config::{Settings, protocol_of_listener};
 
 const OWN_ETCD: &str = "give the brokers an etcd in KETCD_ETCD_ENDPOINTS, as deploy/compose.yaml does";
 const ALLOW_OPEN_ETCD: &str = "on a network that you trust, set KETCD_ETCD_INSECURE=true in all containers";
@@ -209,10 +208,7 @@ impl Container {
     }
 
     fn is_secured(&self) -> bool {
-        let protocol = self
-            .of_controller_listener("listener.security.protocol.map")
-            .unwrap_or_else(|| self.controller_listener_name());
-        let is_secure = SecurityProtocol::named(&protocol.trim().to_ascii_uppercase())
+        let is_secure = protocol_of_listener(&self.settings, &self.controller_listener_name())
             .is_some_and(|protocol| protocol.has_tls() || protocol.has_sasl());
         is_secure || self.clients_authenticate || self.settings.text("authorizer.class.name").is_some()
     }
@@ -222,15 +218,13 @@ impl Container {
     }
 
     fn controller_listener(&self) -> Option<Address> {
-        Address::parse(self.of_controller_listener("listeners")?.strip_prefix("//")?).ok()
-    }
-
-    /// What follows the name of that listener and a colon in the list `key`.
-    fn of_controller_listener(&self, key: &str) -> Option<String> {
-        self.settings.get(key)?.value.to_text().split(',').find_map(|entry| {
-            let (name, rest) = entry.split_once(':')?;
-            name.trim().eq_ignore_ascii_case(&self.controller_listener_name()).then(|| rest.to_owned())
-        })
+        let wanted = self.controller_listener_name();
+        let listeners = self.settings.list("listeners");
+        let address = listeners.iter().find_map(|listener| {
+            let (name, address) = listener.split_once("://")?;
+            name.trim().eq_ignore_ascii_case(&wanted).then_some(address)
+        })?;
+        Address::parse(address).ok()
     }
 
     fn addresses(&self) -> impl Iterator<Item = Address> {

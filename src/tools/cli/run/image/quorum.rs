@@ -6,10 +6,18 @@ use std::time::Duration;
 
 use crate::cli::meta::etcd::EtcdArgs;
 use crate::config::parse_address;
+use crate::metadata::MetadataError;
+use crate::metadata::inspect::StoredCluster;
 
 /// Members talk to each other this far from the voter's port. They have stored that address, so the number cannot change.
 const PEER_PORT_OFFSET: u16 = 300;
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+pub const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// Whether etcd does not answer a read. An etcd that refuses it is running, and the broker has its login.
+pub async fn lacks_quorum(stored: &StoredCluster) -> bool {
+    matches!(stored.list("").await, Err(MetadataError::Unreachable { .. }))
+}
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Address {

@@ -40,9 +40,12 @@ impl Leaderless {
         }
         self.next_lookup = now + INTERVAL;
 
-        let mut topic = cluster.topic(topic).await?;
-        topic.partitions.retain(|partition| self.partitions.contains(&partition.partition_index));
-        let positions = self.from.resolve_available(cluster, &topic, &[]).await?;
+        let positions = retry_with_failover(cluster.timeout, async || {
+            let mut topic = cluster.topic(topic).await?;
+            topic.partitions.retain(|partition| self.partitions.contains(&partition.partition_index));
+            self.from.resolve_available(cluster, &topic, &[]).await
+        })
+        .await?;
         self.partitions.retain(|partition| !positions.contains_key(partition));
         Ok(positions)
     }

@@ -98,10 +98,7 @@ impl Member {
         cluster: &mut Cluster,
         topic: &str,
     ) -> Outcome<BTreeMap<i32, Position>> {
-        let found = retry_with_failover(cluster.timeout, async || {
-            self.leaderless.take_available(cluster, topic).await
-        });
-        let positions = found.await?;
+        let positions = self.leaderless.take_available(cluster, topic).await?;
         Ok(self.with_committed(positions))
     }
 

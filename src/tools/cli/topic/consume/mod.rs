@@ -192,10 +192,7 @@ async fn without_group(
     cluster: &mut Cluster,
 ) -> Outcome<Option<i32>> {
     while !consumer.is_done() {
-        let name = &consumer.reader.name;
-        let found =
-            retry_with_failover(cluster.timeout, async || leaderless.take_available(cluster, name).await);
-        for (partition, position) in found.await? {
+        for (partition, position) in leaderless.take_available(cluster, &consumer.reader.name).await? {
             consumer.reader.add(partition, position);
         }
         consumer.print(cluster).await?;
