@@ -8,6 +8,9 @@ use super::Segment;
 
 /// The smallest extension, in bytes: an idle partition gets no more.
 const STEP_MIN: u32 = 16 << 10;
+/// From this position on, a segment gets at least the larger step. Each extension wakes a thread and writes to the file system's journal.
+const IN_USE_BYTES: u32 = 4 << 10;
+const STEP_IN_USE_MIN: u32 = 64 << 10;
 /// The largest extension, in bytes.
 const STEP_MAX: u32 = 32 << 20;
 
@@ -93,5 +96,5 @@ impl Segment {
 
 /// The step of an extension: the current size of the segment, so that busy partitions use large steps and idle ones small steps.
 pub(in crate::log) fn step(position: u32) -> u32 {
-    position.clamp(STEP_MIN, STEP_MAX)
+    if position < IN_USE_BYTES { STEP_MIN } else { position.clamp(STEP_IN_USE_MIN, STEP_MAX) }
 }

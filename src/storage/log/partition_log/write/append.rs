@@ -13,7 +13,7 @@ use crate::log::error::{AppendError, Unusable};
 use crate::log::log_dir::SHORT_OF_SPACE_BYTES;
 use crate::log::partition_log::Log;
 use crate::log::partition_log::writer::{AppendInfo, Outcome, Writer};
-use crate::log::partition_log::writer_queue::WriterState;
+use crate::log::partition_log::writer_queue::{WriterGuard, WriterState};
 use crate::log::segment::step;
 use crate::protocol::records::batch::ProducedBatch;
 use crate::sys::host::writes_wait_for_disk;
@@ -104,20 +104,26 @@ impl Log {
             return self.durable(self.submit(slowly(batch)), &config);
         };
         drop(lock);
-        let done = quick.with(|writer| {
-            let outcome = writer.append(self, &mut batch, leader_epoch, options, now, &config);
-            let extends = matches!(outcome, Outcome::Done(_))
-                && writer.segment.should_extend(writer.end.position, config.segment_bytes);
-            (outcome, extends.then(|| extension(self, writer, &config)))
-        });
-        let Some((Outcome::Done(result), extension)) = done else {
+        let outcome =
+            quick.with(|writer| writer.append(self, &mut batch, leader_epoch, options, now, &config));
+        let Some(Outcome::Done(result)) = outcome else {
             return self.durable(quick.continue_with(slowly(batch)), &config);
         };
-        drop(quick);
-        if let Some(extend) = extension {
-            log_dir.storage.run(Work::Extend, extend);
-        }
+        self.release_and_extend(quick, &config);
         self.durable(MaybeFuture::Ready(result), &config)
+    }
+
+    /// Releases the writer after an append. If the active file is nearly full, it is extended before an append has to wait for that.
+    pub(super) fn release_and_extend(self: &Arc<Self>, mut quick: WriterGuard<'_>, config: &TopicConfig) {
+        let job = quick.with(|writer| {
+            let is_due = writer.segment.should_extend(writer.end.position, config.segment_bytes);
+            is_due.then(|| extension(self, writer, config))
+        });
+        drop(quick);
+
+        if let Some(job) = job.flatten() {
+            self.log_dir().storage.run(Work::Extend, job);
+        }
     }
 
     /// What the transaction coordinator must confirm before the next transactional batch of a producer; `None` if its transaction is

@@ -56,7 +56,7 @@ impl Log {
         drop(lock);
         let step = match quick.with(|writer| incoming.write_while_room(self, writer, &config, now)) {
             Some(Ok(true)) => {
-                drop(quick);
+                self.release_and_extend(quick, &config);
                 MaybeFuture::Ready(Ok(()))
             }
             Some(Err(error)) => return MaybeFuture::Ready(Err(error)),

@@ -442,6 +442,19 @@ fn follower_accepts_gaps_that_do_not_fit_into_a_segment() {
 }
 
 #[test]
+fn follower_extends_its_file_before_an_append_has_to_wait_for_that() {
+    let fixture = Fixture::new();
+    let log = fixture.log(config());
+    follow(&log, 0, &[b"first"]);
+
+    for base in 1..300 {
+        fixture.storage.settle();
+        let step = log.append_as_follower(at_leader(base, 0, &[&[0; 1_000]]), EPOCH);
+        assert!(matches!(step.ready(), Some(Ok(()))), "batch {base}");
+    }
+}
+
+#[test]
 fn extension_that_was_queued_before_a_truncation_does_not_change_the_file() {
     let mut fixture = Fixture::new();
     let log = fixture.log(config());
