@@ -5,4 +5,5 @@ mod lifecycle;
 mod limits;
 mod order;
 mod service;
+mod threads;
 mod wrong_protocol;

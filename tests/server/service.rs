@@ -26,6 +26,9 @@ pub const PANIC_LATER: u8 = b'q';
 pub const LARGE_RESPONSE: u8 = b'b';
 /// Same as [`GATED`], but no other request of the connection runs at the same time.
 pub const GATED_EXCLUSIVE: u8 = b'x';
+/// The response is the name of the thread that has started the request.
+pub const THREAD: u8 = b't';
+pub const THREAD_EXCLUSIVE: u8 = b'T';
 
 pub struct TestService {
     pub calls: AtomicUsize,
@@ -50,7 +53,10 @@ impl TestService {
 
 impl Service for TestService {
     fn concurrency(&self, frame: &[u8]) -> Concurrency {
-        if frame.get(8) == Some(&GATED_EXCLUSIVE) { Concurrency::Exclusive } else { Concurrency::Append }
+        match frame.get(8) {
+            Some(&(GATED_EXCLUSIVE | THREAD_EXCLUSIVE)) => Concurrency::Exclusive,
+            _ => Concurrency::Append,
+        }
     }
 
     fn call(&self, _connection: &Arc<Connection>, frame: Bytes) -> Reply {
@@ -76,6 +82,10 @@ impl Service for TestService {
                     gate.acquire_owned().await.unwrap().forget();
                     Ok(answer(correlation, Bytes::new()))
                 }))
+            }
+            THREAD | THREAD_EXCLUSIVE => {
+                let name = std::thread::current().name().unwrap().to_owned();
+                Reply::Ready(Ok(answer(correlation, name.into())))
             }
             NO_RESPONSE => Reply::Ready(Ok(Response::default())),
             CLOSE => Reply::Ready(Err(CloseReason::Malformed("requested close".into()))),

@@ -1,6 +1,7 @@
 //! A TCP connection with or without TLS.
 
 use std::io;
+use std::os::fd::AsFd as _;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
@@ -20,6 +21,16 @@ pub fn socket(stream: &Stream) -> &TcpStream {
         Plain(socket) => socket,
         Tls(stream) => stream.get_ref().0,
     }
+}
+
+/// Registers the socket with the runtime of this thread instead of its present one. After an error it stays with that one.
+pub fn move_to_this_runtime(stream: &mut Stream) -> io::Result<()> {
+    let socket = match stream {
+        Plain(socket) => socket,
+        Tls(stream) => stream.get_mut().0,
+    };
+    *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
+    Ok(())
 }
 
 /// Ready when there is data to read, or the connection has ended. Needs no buffer.

@@ -85,6 +85,7 @@ impl IdleBroker {
             may_read_follower: false,
             near: None,
             permissions: None,
+            pace: None,
         };
         let fetches = Fetches::new(self.cx.clone());
         let mut reader = Reader::new(&fetches, &params, Instant::now() + NEVER);

@@ -94,7 +94,8 @@ impl RawApi for FetchRequest {
             let image = may_redirect.then(|| context.broker.image());
             let place = ClientMetadata { rack: &request.rack_id, listener: &context.connection.listener };
             let near = image.as_ref().map(|image| (place, image.as_ref()));
-            let params = FetchParams { near, permissions: permissions.as_ref(), ..params };
+            let pace = params.follower.is_none().then_some(&context.connection.fetch_pace);
+            let params = FetchParams { near, permissions: permissions.as_ref(), pace, ..params };
             let fetched = fetch::fetch(&context.broker.fetches, &mut session, &params);
             let (fetched, pause) = match params.follower {
                 None => context.with_thread_time(fetched).await,
@@ -159,6 +160,7 @@ fn params(context: &RequestContext, request: &FetchRequest, size_bytes: usize) -
         may_read_follower: replica.replica_id < 0 && context.version >= FIRST_VERSION_WITH_RACKS,
         near: None,
         permissions: None,
+        pace: None,
     }
 }
 

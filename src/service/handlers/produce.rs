@@ -66,7 +66,7 @@ impl RawApi for ProduceRequest {
         let refused = error(&request, permissions.as_ref());
         let how = acknowledgement(&context, acks, request.timeout_ms);
         let transactional_id = request.transactional_id.as_ref().map(|id| id.as_str().into());
-        let topics: SmallVec<[TopicAppend; 1]> = request
+        let mut topics: SmallVec<[TopicAppend; 1]> = request
             .topics
             .into_iter()
             .map(|topic| {
@@ -82,8 +82,7 @@ impl RawApi for ProduceRequest {
             return Ok(Reply::Ready(Ok(response)));
         }
         Ok(Reply::Pending(Box::pin(async move {
-            let refused_batches = &context.connection.refused_batches;
-            let topics = join_all(topics.into_iter().map(|topic| topic.finish(refused_batches))).await;
+            finish_all(&mut topics, &context.connection.refused_batches).await;
             if acks == ACKS_NONE { silent(topics, pause) } else { Ok(respond(&context, topics, pause)) }
         })))
     }
@@ -174,25 +173,27 @@ impl TopicAppend {
         self.partitions.iter().all(|partition| matches!(partition.outcome, MaybeFuture::Ready(_)))
     }
 
-    /// Waits for the outcomes of all partitions.
-    async fn finish(mut self, refused_batches: &RefusedBatches) -> Self {
-        {
-            let (name, id) = (&self.name, self.id);
-            let appends = self.partitions.iter_mut();
-            let mut appends = appends.map(|append| append.finish(name, id, refused_batches));
-            match (appends.next(), appends.len()) {
-                (Some(only), 0) => only.await,
-                // Waits for all concurrently: a partition that is committed now may have another leader by the time a slower one is.
-                (first, _) => drop(join_all(first.into_iter().chain(appends)).await),
-            }
-        }
-        self
-    }
-
     /// The outcomes of the partitions, which are all ready.
     fn outcomes(partitions: SmallVec<[PartitionAppend; 1]>) -> impl Iterator<Item = (i32, Outcome)> {
         partitions.into_iter().filter_map(|partition| Some((partition.index, partition.outcome.ready()?)))
     }
+}
+
+/// Waits for the outcomes of all partitions. It does so concurrently: a partition that is committed now may have another leader by the time a
+/// slower one is.
+async fn finish_all(topics: &mut [TopicAppend], refused_batches: &RefusedBatches) {
+    // librdkafka sends one partition in each request.
+    if let [TopicAppend { name, id, partitions }] = topics
+        && let [only] = partitions.as_mut_slice()
+    {
+        return only.finish(name, *id, refused_batches).await;
+    }
+
+    let mut appends = Vec::new();
+    for TopicAppend { name, id, partitions } in topics {
+        appends.extend(partitions.iter_mut().map(|append| append.finish(name, *id, refused_batches)));
+    }
+    join_all(appends).await;
 }
 
 impl PartitionAppend {
@@ -449,7 +450,7 @@ mod tests {
         let appends = (0..).zip([slow, other]);
         let partitions = appends.map(|(index, outcome)| PartitionAppend { index, batch: None, outcome });
         let topic = TopicAppend { name: text("t"), id: Uuid::nil(), partitions: partitions.collect() };
-        assert!(topic.finish(&RefusedBatches::default()).now_or_never().is_none());
+        assert!(finish_all(&mut [topic], &RefusedBatches::default()).now_or_never().is_none());
         assert!(is_polled.load(Ordering::Relaxed));
     }
 }

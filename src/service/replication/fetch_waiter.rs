@@ -11,6 +11,7 @@ use std::sync::{Arc, Weak};
 use foldhash::HashSet;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tokio::sync::futures::Notified;
 
 use crate::types::TopicId;
 
@@ -143,8 +144,13 @@ impl FetchWaiter {
 
     /// Waits until enough bytes are readable, or the role of a partition changes. May return too early: the caller then reads and waits
     /// again. Wakes one waiting task.
-    pub async fn woken(&self) {
-        self.wake.notified().await;
+    pub fn woken(&self) -> Notified<'_> {
+        self.wake.notified()
+    }
+
+    /// Wakes the tasks that have called [`FetchWaiter::woken`] by now, and no later one.
+    pub fn wake_all(&self) {
+        self.wake.notify_waiters();
     }
 
     /// Wakes another waiting task. For a task that was woken but does not read the changes.

@@ -11,12 +11,13 @@ use tokio_util::sync::CancellationToken;
 
 use super::admission::TooMany;
 use super::close_reason::CloseEvent;
-use super::connection::ConnectionTask;
+use super::connection::{ConnectionTask, Placement};
 use super::identify;
 use super::lifecycle::ServerState;
 use super::listener::ServerError;
 use super::options::{ListenerOptions, ServerOptions};
 use super::runtimes::DataRuntimes;
+use crate::broker::fetch::FetchPace;
 use crate::broker::share::sessions::ShareConnection;
 use crate::handlers::Connection;
 use crate::handlers::dispatch::refused_batches::RefusedBatches;
@@ -127,11 +128,12 @@ impl Acceptor {
             peer,
             refused_batches: RefusedBatches::default(),
             share_sessions: ShareConnection::default(),
+            fetch_pace: FetchPace::default(),
             login: identify::before_handshake(&self.listener.identification),
         });
         let Some(runtime) = self.runtimes.least_loaded() else { return };
         let admitted = if self.shared.service.admits_connection(peer.ip()) {
-            self.shared.admission.admit(peer.ip(), runtime.load.clone(), self.listener.is_protected)
+            self.shared.admission.admit(peer.ip(), runtime.connections.clone(), self.listener.is_protected)
         } else {
             Err(TooMany::New)
         };
@@ -144,7 +146,9 @@ impl Acceptor {
                 return;
             }
         };
-        let (shared, stop) = (self.shared.clone(), runtime.stop.clone());
+        let shared = self.shared.clone();
+        let stop = runtime.stop.clone();
+        let placement = Placement::new(self.runtimes.clone(), runtime.clone());
         let identification = self.listener.identification.clone();
         task::spawn_on(&runtime.handle, async move {
             let mut open = open; // captures the whole value: its drop ends the count
@@ -158,8 +162,9 @@ impl Acceptor {
                 Some(Err(ending)) => ending,
                 Some(Ok(stream)) => {
                     let receiving = open.receiving.clone();
-                    let task = ConnectionTask::new(shared.clone(), stream, about.clone(), receiving, stop);
-                    task.run().await
+                    let task =
+                        ConnectionTask::new(shared.clone(), stream, about.clone(), receiving, placement);
+                    Box::new(task).run().await
                 }
             };
             open.because = ending.because;

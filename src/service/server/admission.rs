@@ -62,11 +62,11 @@ impl Admission {
         (in_all, limits.per_ip_overrides.get(&address).copied().unwrap_or(of_any))
     }
 
-    /// Counts a new connection on the data runtime with counter `load`. The limit for all does not hold for a protected listener.
+    /// Counts a new connection on the data runtime with the counter `of_runtime`. The limit for all does not hold for a protected listener.
     pub(super) fn admit(
         self: &Arc<Self>,
         address: IpAddr,
-        load: Arc<AtomicUsize>,
+        of_runtime: Arc<AtomicUsize>,
         is_protected: bool,
     ) -> Result<OpenConnection, TooMany> {
         let (in_all, max) = self.limits(address, is_protected);
@@ -81,14 +81,14 @@ impl Admission {
         from_address.connections += 1;
         let receiving = from_address.receiving.clone();
         self.open.fetch_add(1, Ordering::SeqCst);
-        load.fetch_add(1, Ordering::Relaxed);
+        of_runtime.fetch_add(1, Ordering::Relaxed);
         events::CONNECTIONS_ACCEPTED.count();
         events::CONNECTIONS_OPEN.add(1.0);
         Ok(OpenConnection {
             admission: self.clone(),
             address,
             receiving,
-            load,
+            of_runtime,
             because: CloseLabel::Shutdown,
         })
     }
@@ -116,7 +116,7 @@ pub(super) struct OpenConnection {
     address: IpAddr,
     /// Memory of the partially received frames of its address.
     pub(super) receiving: FromAddress,
-    load: Arc<AtomicUsize>,
+    of_runtime: Arc<AtomicUsize>,
     /// Why it ended; set before the drop. Shutdown, if the runtime is dropped.
     pub(super) because: CloseLabel,
 }
@@ -132,7 +132,7 @@ impl Drop for OpenConnection {
                 }
             }
         }
-        self.load.fetch_sub(1, Ordering::Relaxed);
+        self.of_runtime.fetch_sub(1, Ordering::Relaxed);
         events::CONNECTIONS_OPEN.add(-1.0);
         events::closed(self.because);
         if self.admission.open.fetch_sub(1, Ordering::SeqCst) == 1 {
@@ -151,19 +151,25 @@ mod tests {
         let limits =
             ConnectionLimits { max: 3, per_ip_max: 2, per_ip_overrides: [(other, 0)].into(), per_second: 1 };
         let admission = Arc::new(Admission::new(100, watch::channel(limits).1));
-        let load = Arc::new(AtomicUsize::new(0));
+        let of_runtime = Arc::new(AtomicUsize::new(0));
         let a = IpAddr::from([127, 0, 0, 1]);
         let b = IpAddr::from([127, 0, 0, 2]);
-        let first = admission.admit(a, load.clone(), false).unwrap();
-        let _second = admission.admit(a, load.clone(), false).unwrap();
-        assert_eq!(admission.admit(a, load.clone(), false).unwrap_err(), TooMany::FromAddress { max: 2 });
-        assert_eq!(admission.admit(other, load.clone(), false).unwrap_err(), TooMany::FromAddress { max: 0 });
-        let _third = admission.admit(b, load.clone(), false).unwrap();
-        assert_eq!(admission.admit(b, load.clone(), false).unwrap_err(), TooMany::InAll { max: 3 });
-        let of_a_broker = admission.admit(b, load.clone(), true).unwrap();
+        let first = admission.admit(a, of_runtime.clone(), false).unwrap();
+        let _second = admission.admit(a, of_runtime.clone(), false).unwrap();
+        assert_eq!(
+            admission.admit(a, of_runtime.clone(), false).unwrap_err(),
+            TooMany::FromAddress { max: 2 }
+        );
+        assert_eq!(
+            admission.admit(other, of_runtime.clone(), false).unwrap_err(),
+            TooMany::FromAddress { max: 0 }
+        );
+        let _third = admission.admit(b, of_runtime.clone(), false).unwrap();
+        assert_eq!(admission.admit(b, of_runtime.clone(), false).unwrap_err(), TooMany::InAll { max: 3 });
+        let of_a_broker = admission.admit(b, of_runtime.clone(), true).unwrap();
         drop((first, of_a_broker));
-        let _fourth = admission.admit(a, load.clone(), false).unwrap();
-        assert_eq!(load.load(Ordering::Relaxed), 3);
+        let _fourth = admission.admit(a, of_runtime.clone(), false).unwrap();
+        assert_eq!(of_runtime.load(Ordering::Relaxed), 3);
     }
 
     #[test]

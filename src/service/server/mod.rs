@@ -1,9 +1,9 @@
 //! Network server: listeners, connections, response order, the memory budget of requests, and the admin HTTP port. [`crate::node`] starts a whole
 //! broker around it.
 //!
-//! One acceptor assigns sockets to data runtimes, one per core. A connection stays on its runtime and is one task
-//! there: it reads frames, calls the [`Service`](crate::handlers::Service) for each in order, and writes the responses
-//! in the same order. No request moves between threads or needs its own task.
+//! One acceptor assigns sockets to data runtimes, one per core. A connection is one task: it reads frames, calls the
+//! [`Service`](crate::handlers::Service) for each in order, and writes the responses in the same order. No request needs its own task.
+//! While one thread has time for all of them, the connections that carry small batches share it ([`load`]).
 //!
 //! Its other files read only the API key of a request and do not depend on topics, logs or metadata. It limits what
 //! clients can do: an announced length allocates no memory before data arrives, every queue is bounded, and a panic of
@@ -21,6 +21,7 @@ pub mod http;
 mod identify;
 mod lifecycle;
 mod listener;
+mod load;
 pub mod options;
 mod outgoing;
 mod pending;

@@ -8,25 +8,33 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use tokio::runtime::{Builder, Handle};
+use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::listener::ServerError;
+use super::load::Load;
 use super::options::ServerOptions;
 use crate::sys;
-use crate::types::task;
+use crate::types::{Clock, task};
 
 /// A thread counts as blocked if it runs no new task for this long.
 const BLOCKED_AFTER: Duration = Duration::from_millis(500);
 
+/// How often a runtime with traffic reports its CPU time. That timer also saves a system call for each request that waits: when a new timer
+/// is the next one, tokio interrupts the runtime's wait for events, even from its own thread.
+const TICK: Duration = Duration::from_millis(50);
+
 #[derive(Debug)]
 pub(super) struct DataRuntime {
     pub(super) handle: Handle,
-    /// Number of its open connections.
-    pub(super) load: Arc<AtomicUsize>,
+    /// Number of the open connections whose own runtime it is.
+    pub(super) connections: Arc<AtomicUsize>,
     /// Cancelled to end its connections. One per runtime, so that connections of different threads share no lock.
     pub(super) stop: CancellationToken,
+    /// Notified when a connection runs on it.
+    traffic: Arc<Notify>,
     /// Its thread waits for a disk that hangs, and gets no connections.
     is_blocked: AtomicBool,
     thread: JoinHandle<()>,
@@ -38,16 +46,45 @@ pub(super) struct DataRuntimes {
     wanted: usize,
     /// The first `wanted` of them that are not blocked are in use. The others stand in for blocked ones.
     runtimes: RwLock<Vec<Arc<DataRuntime>>>,
+    /// The first of `runtimes`, which connections share.
+    first: Arc<DataRuntime>,
+    load: Arc<SharedLoad>,
     /// Start of the search for the least loaded runtime, so that equally loaded ones are used round-robin.
     next: AtomicUsize,
     /// Cancelled to end the threads, even with open connections.
     end: CancellationToken,
 }
 
+/// The [`Load`], and a copy of its result that connections read without a lock.
+#[derive(Debug)]
+struct SharedLoad {
+    load: Mutex<Load>,
+    fits_one_thread: AtomicBool,
+}
+
+impl SharedLoad {
+    fn add(&self, cpu_time: Duration) {
+        let now = Clock::system().elapsed();
+        let mut load = self.load.lock();
+        load.add(cpu_time, now);
+        self.fits_one_thread.store(load.fits_one_thread(now), Ordering::Relaxed);
+    }
+}
+
 impl DataRuntimes {
     pub(super) fn start(options: &ServerOptions) -> Result<Self, ServerError> {
-        let (wanted, end) = (options.data_threads.max(1), CancellationToken::new());
-        let this = Self { wanted, runtimes: RwLock::default(), next: AtomicUsize::new(0), end };
+        let end = CancellationToken::new();
+        let load = Arc::new(SharedLoad { load: Mutex::default(), fits_one_thread: AtomicBool::new(true) });
+        let first = Arc::new(DataRuntime::start(0, Arc::clone(&load), end.clone())?);
+
+        let this = Self {
+            wanted: options.data_threads.max(1),
+            runtimes: RwLock::new(vec![Arc::clone(&first)]),
+            first,
+            load,
+            next: AtomicUsize::new(0),
+            end,
+        };
         this.start_missing()?;
         Ok(this)
     }
@@ -55,7 +92,7 @@ impl DataRuntimes {
     fn start_missing(&self) -> Result<(), ServerError> {
         for _ in self.in_use().len()..self.wanted {
             let mut runtimes = self.runtimes.write();
-            let runtime = DataRuntime::start(runtimes.len(), self.end.clone())?;
+            let runtime = DataRuntime::start(runtimes.len(), Arc::clone(&self.load), self.end.clone())?;
             runtimes.push(Arc::new(runtime));
         }
         Ok(())
@@ -67,12 +104,18 @@ impl DataRuntimes {
         running.take(self.wanted).cloned().collect()
     }
 
+    /// The runtime for all connections that carry small batches, while it has time for them.
+    pub(super) fn shared(&self) -> Option<&Arc<DataRuntime>> {
+        let fits = self.load.fits_one_thread.load(Ordering::Relaxed);
+        (fits && !self.first.is_blocked.load(Ordering::Relaxed)).then_some(&self.first)
+    }
+
     /// The runtime with the fewest connections.
     pub(super) fn least_loaded(&self) -> Option<Arc<DataRuntime>> {
         let mut runtimes = self.in_use();
         let start = self.next.fetch_add(1, Ordering::Relaxed).checked_rem(runtimes.len())?;
         runtimes.rotate_left(start);
-        runtimes.into_iter().min_by_key(|runtime| runtime.load.load(Ordering::Relaxed))
+        runtimes.into_iter().min_by_key(|runtime| runtime.connections.load(Ordering::Relaxed))
     }
 
     /// Gives new connections to other threads instead of those that are blocked, until these continue. Returns how many are blocked.
@@ -116,11 +159,14 @@ impl DataRuntimes {
 }
 
 impl DataRuntime {
-    fn start(number: usize, end: CancellationToken) -> Result<Self, ServerError> {
+    fn start(number: usize, load: Arc<SharedLoad>, end: CancellationToken) -> Result<Self, ServerError> {
         let name = format!("ketcd-data-{number}");
         let failed = |source| ServerError::Thread { name: name.clone(), source };
         let runtime = Builder::new_current_thread().enable_all().build().map_err(failed)?;
         let handle = runtime.handle().clone();
+        let traffic = Arc::new(Notify::new());
+        task::spawn_on(&handle, report_cpu_time(Arc::clone(&traffic), load));
+
         let thread = std::thread::Builder::new()
             .name(name.clone())
             .spawn(move || {
@@ -130,8 +176,32 @@ impl DataRuntime {
                 drop(runtime);
             })
             .map_err(failed)?;
-        let (stop, is_blocked) = (CancellationToken::new(), AtomicBool::new(false));
-        Ok(Self { handle, load: Arc::default(), stop, is_blocked, thread })
+
+        Ok(Self {
+            handle,
+            connections: Arc::default(),
+            stop: CancellationToken::new(),
+            traffic,
+            is_blocked: AtomicBool::new(false),
+            thread,
+        })
+    }
+
+    pub(super) fn note_traffic(&self) {
+        self.traffic.notify_one();
+    }
+}
+
+/// Runs on each data thread. Without traffic it does not wake the thread.
+async fn report_cpu_time(traffic: Arc<Notify>, load: Arc<SharedLoad>) {
+    let mut reported = Duration::ZERO;
+    loop {
+        traffic.notified().await;
+        tokio::time::sleep(TICK).await;
+
+        let used = Clock::cpu_time_of_thread();
+        load.add(used.saturating_sub(reported));
+        reported = used;
     }
 }
 

@@ -142,6 +142,11 @@ impl Clock {
         }
     }
 
+    /// The CPU time that the calling thread has used.
+    pub fn cpu_time_of_thread() -> Duration {
+        rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime).try_into().unwrap_or_default()
+    }
+
     /// [`Clock::elapsed`] in milliseconds.
     pub fn elapsed_ms(&self) -> Millis {
         Millis::try_from(self.elapsed().as_millis()).unwrap_or(Millis::MAX)

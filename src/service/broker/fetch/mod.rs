@@ -3,6 +3,7 @@
 
 mod fetched;
 mod leader_throttle;
+mod pace;
 pub(super) mod read;
 pub mod session;
 
@@ -10,9 +11,11 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::futures::Notified;
 use tokio::time::{Instant, Sleep};
 
 pub use self::fetched::{Content, FetchError, Fetched, PartitionData, Records};
+pub use self::pace::FetchPace;
 use self::read::{Reader, Watching};
 use self::session::{FetchPartition, FetchSessions, SessionContext, SessionFetch};
 use super::auth::permissions::Permissions;
@@ -69,6 +72,8 @@ pub struct FetchParams<'a> {
     pub near: Option<(ClientMetadata<'a>, &'a ClusterImage)>,
     /// The topics that a consumer may read; `None`: all.
     pub permissions: Option<&'a Permissions>,
+    /// That of a consumer's connection.
+    pub pace: Option<&'a FetchPace>,
 }
 
 impl FetchParams<'_> {
@@ -98,7 +103,14 @@ pub async fn fetch(
     };
 
     match request {
-        SessionContext::Sessionless(asked) => fetch.without_session(std::mem::take(asked)).await,
+        SessionContext::Sessionless(asked) => {
+            fetch.keep_pace().await;
+            let fetched = fetch.without_session(std::mem::take(asked)).await;
+            if let Some(pace) = params.pace {
+                pace.note_response(&fetched);
+            }
+            fetched
+        }
         SessionContext::Full(session) | SessionContext::Incremental(session) => {
             fetch.in_session(session).await
         }
@@ -116,6 +128,14 @@ struct Fetch<'a> {
 }
 
 impl Fetch<'_> {
+    /// Holds the fetch if its [`FetchPace`] says so, but no longer than the client allows.
+    async fn keep_pace(&self) {
+        let Some(earliest) = self.params.pace.and_then(FetchPace::take_earliest) else { return };
+        if !self.is_over && self.params.min_bytes() > 0 {
+            tokio::time::sleep_until(earliest.min(self.deadline.deadline())).await;
+        }
+    }
+
     async fn without_session(mut self, asked: Vec<FetchPartition>) -> Vec<Fetched> {
         let mut fetched: Vec<_> = asked.into_iter().map(Fetched::unread).collect();
         let watch = FetchWaiter::new(Readable::for_reader(self.params.follower.is_some()));
@@ -126,7 +146,7 @@ impl Fetch<'_> {
                 return fetched;
             }
 
-            self.wait(&watch, &fetched, total_bytes).await;
+            self.wait(&watch, watch.woken(), &fetched, total_bytes).await;
             watch.wake_after(0);
             mark_outdated(&mut fetched, watch.take());
         }
@@ -136,7 +156,6 @@ impl Fetch<'_> {
         let cx = &self.fetches.cx;
         let watch = session.watch();
         let at_least_every = cx.broker_config().replication.lag_max / READS_IN_LAG;
-        let mut superseded = pin!(session.superseded());
         loop {
             watch.wake_after(0);
             let Some(asked) = session.to_read(self.params.follower, cx.clock.elapsed(), at_least_every)
@@ -147,23 +166,31 @@ impl Fetch<'_> {
             let mut fetched: Vec<_> = asked.into_iter().map(Fetched::unread).collect();
             let total_bytes = self.reader().read_all(&mut fetched, Watching::All(&watch)).await;
 
-            // New results stay marked as changed, until the next request shows that the client has received them. The next read uses this
-            // order: partitions that did not fit come first.
+            // Records and errors stay marked as changed, until the next request shows that the client has received them. The next read uses
+            // this order: partitions that did not fit come first.
             let left_out = fetched.iter().filter(|one| one.is_left_out());
-            let new = fetched.iter().filter(|one| one.is_new());
-            let are_many = self.params.follower.is_some() && new.clone().count() > UNANSWERED_MAX;
-            watch.mark_all(left_out.chain(new).map(|one| &one.asked.key));
+            let with_content = fetched.iter().filter(|one| !one.is_left_out() && !one.is_idle());
+            watch.mark_all(left_out.chain(with_content).map(|one| &one.asked.key));
 
-            if self.is_complete(&fetched, total_bytes) || are_many || self.follower_awaits_offsets(&fetched) {
-                session.note_sent(fetched.iter().map(|one| (&one.asked.key, one.offsets(), one.resume_at())));
+            let is_complete =
+                self.is_complete(&fetched, total_bytes) || self.follower_awaits_offsets(&fetched);
+            let sent = fetched.iter().map(|one| (&one.asked.key, one.offsets(), one.resume_at()));
+            if (is_complete || self.are_too_many_unanswered(&fetched)) && session.note_sent(sent) {
                 return fetched;
             }
 
-            tokio::select! {
-                biased;
-                () = &mut superseded => return Vec::new(),
-                () = self.wait(&watch, &fetched, total_bytes) => {}
+            let with_new_offsets = fetched.iter().filter(|one| one.is_idle() && one.is_new());
+            watch.mark_all(with_new_offsets.map(|one| &one.asked.key));
+            if is_complete {
+                return fetched;
             }
+
+            // ORDER: before the check, so that the next request cannot arrive unnoticed.
+            let woken = watch.woken();
+            if session.is_superseded() {
+                return Vec::new();
+            }
+            self.wait(&watch, woken, &fetched, total_bytes).await;
         }
     }
 
@@ -185,8 +212,18 @@ impl Fetch<'_> {
         fetched.iter().any(|one| one.has_new_start() || (followers_serve && one.is_new()))
     }
 
+    fn are_too_many_unanswered(&self, fetched: &[Fetched]) -> bool {
+        self.params.follower.is_some() && fetched.iter().filter(|one| one.is_new()).count() > UNANSWERED_MAX
+    }
+
     /// Waits until another read may complete the fetch.
-    async fn wait(&mut self, watch: &FetchWaiter, fetched: &[Fetched], total_bytes: usize) {
+    async fn wait(
+        &mut self,
+        watch: &FetchWaiter,
+        woken: Notified<'_>,
+        fetched: &[Fetched],
+        total_bytes: usize,
+    ) {
         // A marker of a few bytes can make a whole transaction readable.
         let missing = if self.params.read_committed { 1 } else { self.params.min_bytes() - total_bytes };
         watch.wake_after(i64::try_from(missing).unwrap_or(i64::MAX));
@@ -201,7 +238,7 @@ impl Fetch<'_> {
         tokio::select! {
             biased;
             () = self.fetches.cx.stopping.cancelled() => self.is_over = true,
-            () = watch.woken() => {}
+            () = woken => {}
             () = throttle_ends => {}
             () = &mut self.deadline => self.is_over = true,
         }

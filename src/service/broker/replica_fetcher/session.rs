@@ -4,8 +4,9 @@
 //! A request may be sent before the response to an earlier one arrives. Each partition therefore stores the number of the first request
 //! with its current position: responses to earlier requests do not apply to it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use foldhash::HashMap;
 use smallvec::SmallVec;
 
 use crate::broker::context::partitions::PartitionId;
@@ -24,7 +25,7 @@ struct SessionPartition {
 pub struct Session {
     id: i32,
     epoch: i32,
-    partitions: BTreeMap<PartitionId, SessionPartition>,
+    partitions: HashMap<PartitionId, SessionPartition>,
     changed: BTreeSet<PartitionId>,
     forgotten: BTreeSet<PartitionId>,
     /// Requests sent.
@@ -89,20 +90,21 @@ impl Session {
         self.sent += 1;
         let mut request =
             FetchRequest { session_id: self.id, session_epoch: self.epoch, ..FetchRequest::default() };
-        let everything = self.epoch == 0;
+        let is_full = self.epoch == 0;
+        if is_full {
+            self.changed.extend(self.partitions.keys());
+        }
         for key in std::mem::take(&mut self.changed) {
             if let Some(partition) = self.partitions.get_mut(&key) {
-                partition.since = Some(number);
-                if !everything {
-                    push(&mut request.topics, key, partition.asked);
-                }
+                partition.since.get_or_insert(number);
+                push(&mut request.topics, key, partition.asked);
             }
         }
-        if everything {
-            self.partitions.iter().for_each(|(key, one)| push(&mut request.topics, *key, one.asked));
+        if is_full {
             self.forgotten.clear();
             return request;
         }
+
         for (topic, index) in std::mem::take(&mut self.forgotten) {
             match request.forgotten_topics.last_mut().filter(|last| last.id == topic.uuid()) {
                 Some(last) => last.partitions.push(index),

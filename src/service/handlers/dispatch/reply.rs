@@ -8,6 +8,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::refused_batches::RefusedBatches;
+use crate::broker::fetch::FetchPace;
 use crate::broker::share::sessions::ShareConnection;
 use crate::security::sasl::login::Login;
 use crate::sys::FilesOfSlices;
@@ -24,6 +25,7 @@ pub struct Connection {
     pub refused_batches: RefusedBatches,
     /// Its share sessions end with it.
     pub share_sessions: ShareConnection,
+    pub fetch_pace: FetchPace,
     /// Who the client is.
     pub login: Login,
 }

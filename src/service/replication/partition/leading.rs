@@ -126,7 +126,8 @@ impl Partition {
                     error = this.once(|| this.check_leader(Some(epoch)).err()) => return Err(this.producer_error(error)),
                 },
             };
-            let committed = this.wait_committed(info.last_offset.advance(1), epoch, true);
+            let end = info.last_offset.advance(1);
+            let committed = this.once(|| this.is_committed(end, epoch, true));
             let left = within.saturating_sub(this.clock.elapsed().saturating_sub(since));
             match tokio::time::timeout(left, committed).await {
                 Ok(committed) => committed.map(|()| info).map_err(|error| this.producer_error(error)),
@@ -240,30 +241,20 @@ impl Partition {
         end: Offset,
         epoch: LeaderEpoch,
     ) -> MaybeFuture<Result<(), PartitionError>> {
-        self.wait_committed(end, epoch, false)
-    }
-
-    fn wait_committed(
-        self: &Arc<Self>,
-        end: Offset,
-        epoch: LeaderEpoch,
-        min_isr: bool,
-    ) -> MaybeFuture<Result<(), PartitionError>> {
-        if let Some(done) = self.is_committed(end, epoch, min_isr) {
+        if let Some(done) = self.is_committed(end, epoch, false) {
             return MaybeFuture::Ready(done);
         }
         let partition = Arc::clone(self);
         MaybeFuture::Pending(Box::pin(async move {
-            partition.once(|| partition.is_committed(end, epoch, min_isr)).await
+            partition.once(|| partition.is_committed(end, epoch, false)).await
         }))
     }
 
     /// Repeats `check` after each change of the high watermark, the role or a follower's log start, until it returns a value.
     pub(super) async fn once<T>(&self, check: impl Fn() -> Option<T>) -> T {
         loop {
-            let mut changed = std::pin::pin!(self.committed.notified());
-            // Register first, then check: else a change in between would be missed.
-            changed.as_mut().enable();
+            // ORDER: before the check. It completes after every `notify_waiters` from here on, so no change is missed.
+            let changed = self.committed.notified();
             if let Some(value) = check() {
                 return value;
             }

@@ -6,6 +6,7 @@
 //! causes TCP back-pressure.
 
 mod deadlines;
+mod placement;
 
 use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
@@ -15,9 +16,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
+use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use self::deadlines::Timer;
+pub(super) use self::placement::Placement;
 use super::budget::{FrameMemory, FromAddress, OWN_BYTES};
 use super::close_reason::CloseEvent;
 use super::frames::FrameReader;
@@ -65,6 +67,15 @@ struct PollBudget {
     requests: usize,
     received_bytes: usize,
     sent_bytes: usize,
+}
+
+impl PollBudget {
+    const FULL: Self =
+        Self { requests: POLL_REQUESTS_MAX, received_bytes: POLL_BYTES_MAX, sent_bytes: WRITE_BYTES_MAX };
+
+    const fn used_bytes(&self) -> usize {
+        (Self::FULL.received_bytes - self.received_bytes) + (Self::FULL.sent_bytes - self.sent_bytes)
+    }
 }
 
 /// Why [`ConnectionTask::start_requests`] stopped.
@@ -139,6 +150,7 @@ pub(super) struct ConnectionTask {
     now: Duration,
     last_traffic: Duration,
     alarm: Timer,
+    placement: Placement,
     stop: Pin<Box<WaitForCancellationFutureOwned>>,
 }
 
@@ -148,12 +160,13 @@ impl ConnectionTask {
         stream: Stream,
         about: Arc<Connection>,
         address: FromAddress,
-        stop: CancellationToken,
+        placement: Placement,
     ) -> Self {
         let now = shared.options.clock.elapsed();
         Self {
             unread: UsageGuard::new(shared.unread.clone()),
-            stop: Box::pin(stop.cancelled_owned()),
+            stop: Box::pin(placement.own().stop.clone().cancelled_owned()),
+            placement,
             shared,
             stream,
             needs_flush: false,
@@ -175,13 +188,6 @@ impl ConnectionTask {
         }
     }
 
-    /// Serves the connection until it ends.
-    pub(super) async fn run(mut self) -> CloseEvent {
-        // One poll registers the task for the stop signal: the waker of a task stays the same. Later polls only check the flag.
-        let _ = std::future::poll_fn(|cx| Poll::Ready(self.stop.as_mut().poll(cx))).await;
-        std::future::poll_fn(|cx| self.poll_once(cx)).await
-    }
-
     fn poll_once(&mut self, cx: &mut Context<'_>) -> Poll<CloseEvent> {
         self.now = self.shared.options.clock.elapsed();
         if self.shared.is_stopping() {
@@ -195,8 +201,11 @@ impl ConnectionTask {
         {
             return Poll::Ready(ending);
         }
-        let result = self.poll_work(cx);
+
+        let mut budget = PollBudget::FULL;
+        let result = self.poll_work(cx, &mut budget);
         if result.is_pending() {
+            self.placement.note_poll(&budget, self.now);
             self.reader.rest();
             self.unread.set(self.unread_since.map_or(0, |_| self.pipeline.memory_bytes()));
             self.alarm.set(cx, self.now, self.next_deadline());
@@ -204,14 +213,9 @@ impl ConnectionTask {
         result
     }
 
-    fn poll_work(&mut self, cx: &mut Context<'_>) -> Poll<CloseEvent> {
-        let mut budget = PollBudget {
-            requests: POLL_REQUESTS_MAX,
-            received_bytes: POLL_BYTES_MAX,
-            sent_bytes: WRITE_BYTES_MAX,
-        };
+    fn poll_work(&mut self, cx: &mut Context<'_>, budget: &mut PollBudget) -> Poll<CloseEvent> {
         loop {
-            let stopped = self.start_requests(cx, &mut budget);
+            let stopped = self.start_requests(cx, budget);
             if let NextRequest::Arriving(incoming) = &mut self.next {
                 incoming.is_paused = !matches!(stopped, Stopped::NeedsBytes | Stopped::Yielded);
             }
@@ -222,7 +226,7 @@ impl ConnectionTask {
             if let Some(reason) = self.pipeline.take_closing() {
                 self.drain(CloseEvent::asked_by_handler(&reason), HALF_CLOSED_GRACE);
             }
-            let written = match self.write(cx, &mut budget) {
+            let written = match self.write(cx, budget) {
                 Ok(written) => written,
                 Err(_) => return Poll::Ready(CloseEvent::quiet(CloseLabel::Network)),
             };
@@ -371,6 +375,8 @@ impl ConnectionTask {
         let api_key = frame.first_chunk().map_or(-1, |key| i16::from_be_bytes(*key));
         let bytes = frame.len();
         self.frames_bytes += bytes;
+        self.placement.carries_records |= concurrency != Concurrency::Exclusive;
+
         let (service, about) = (&self.shared.service, &self.about);
         match std::panic::catch_unwind(AssertUnwindSafe(|| service.call(about, frame))) {
             Ok(Reply::Ready(Ok(response))) => {

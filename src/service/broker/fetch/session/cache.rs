@@ -150,7 +150,7 @@ impl FetchSessions {
             Arc::clone(&slot.session)
         };
         let mut session = shared.lock();
-        let expected = *session.epoch.borrow();
+        let expected = session.epoch;
         if expected != request.epoch {
             return Err(SessionError::InvalidEpoch { got: request.epoch, expected });
         }
@@ -158,7 +158,8 @@ impl FetchSessions {
             return Err(SessionError::TopicIds);
         }
         let epoch = expected.checked_add(1).unwrap_or(1);
-        session.epoch.send_replace(epoch);
+        session.epoch = epoch;
+        session.watch.wake_all();
         let is_changed = !(wanted.is_empty() && forgotten.is_empty());
         forgotten.iter().for_each(|key| session.remove(key));
         // They are marked as changed in the session, because the next request may arrive before this one has read them.

@@ -17,7 +17,6 @@ use std::time::Duration;
 
 use foldhash::HashMap;
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::watch;
 
 use crate::log::ReadCursor;
 use crate::metadata::image::ReplicaEntry;
@@ -66,8 +65,8 @@ pub(in crate::broker) const READ_AGAIN_MAX: usize = 1_000;
 pub struct Session {
     /// Topics are named by id (v13+) or by name: a session cannot change that.
     uses_ids: bool,
-    /// Epoch that the next request must have. A waiting request watches it, and ends its wait when the next one arrives.
-    epoch: watch::Sender<i32>,
+    /// Epoch that the next request must have.
+    epoch: i32,
     partitions: Vec<FetchPartition>,
     places: HashMap<PartitionKey, usize>,
     /// Bytes of topic names, counted for each partition.
@@ -84,7 +83,7 @@ impl Session {
     fn new(request: SessionRequest) -> Self {
         Self {
             uses_ids: request.uses_ids,
-            epoch: watch::Sender::new(1),
+            epoch: 1,
             partitions: Vec::new(),
             places: HashMap::default(),
             names_bytes: 0,
@@ -246,7 +245,7 @@ impl SessionFetch {
 
     /// Returns the session, unless the next request has arrived and uses it.
     fn session_if_current(&self) -> Option<MutexGuard<'_, Session>> {
-        Some(self.session()).filter(|session| *session.epoch.borrow() == self.epoch)
+        Some(self.session()).filter(|session| session.epoch == self.epoch)
     }
 
     /// Changes of the partitions.
@@ -266,20 +265,19 @@ impl SessionFetch {
         Some(self.session_if_current()?.take_changed(reader, now, at_least_every))
     }
 
-    /// Completes when the client has sent the next request of the session: the response to this one is then due immediately.
-    pub async fn superseded(&self) {
-        let mut next = self.session().epoch.subscribe();
-        // The sender is in the session, which this request keeps alive.
-        let _ = next.wait_for(|epoch| *epoch != self.epoch).await;
+    /// Whether the client has sent the next request of the session: the response to this one is then due immediately. That request wakes
+    /// all who wait for [`SessionFetch::watch`].
+    pub fn is_superseded(&self) -> bool {
+        self.session_if_current().is_none()
     }
 
-    /// Stores for each partition the offsets that the response to this request contains, and where its read ended. Does nothing if the next
-    /// request has arrived: the client may ignore this response, so the next one must contain the offsets again.
+    /// Stores for each partition the offsets that the response to this request contains, and where its read ended. Returns `false` instead if the
+    /// next request has arrived: the client may ignore this response, so the next one must contain the offsets again.
     pub fn note_sent<'a>(
         &self,
         partitions: impl IntoIterator<Item = (&'a PartitionKey, Option<(Offset, Offset)>, Option<ResumeAt>)>,
-    ) {
-        let Some(mut session) = self.session_if_current() else { return };
+    ) -> bool {
+        let Some(mut session) = self.session_if_current() else { return false };
         for (key, sent, cursor) in partitions {
             let Some(place) = session.places.get(key).copied() else { continue };
             if let Some(held) = session.partitions.get_mut(place) {
@@ -287,5 +285,6 @@ impl SessionFetch {
                 held.cursor = cursor.or(held.cursor);
             }
         }
+        true
     }
 }

@@ -192,15 +192,13 @@ impl Leader {
         let wait = Duration::from_millis(request.max_wait_ms.unsigned_abs().into());
         tokio::spawn(async move {
             let deadline = tokio::time::sleep(wait);
-            let superseded = session.current().unwrap().superseded();
-            tokio::pin!(deadline, superseded);
+            tokio::pin!(deadline);
             loop {
                 let responses = leader.respond(from, &session, &partitions).await;
-                let mut is_over = !responses.is_empty();
+                let mut is_over = !responses.is_empty() || session.current().unwrap().is_superseded();
                 if !is_over {
                     tokio::select! {
                         () = &mut deadline => is_over = true,
-                        () = &mut superseded => is_over = true,
                         () = tokio::time::sleep(Duration::from_millis(2)) => {}
                     }
                 }

@@ -10,12 +10,13 @@
 mod deadlines;
 mod pending_io;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use foldhash::HashMap;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use ketcd_base::{debug, info, warn};
@@ -91,7 +92,7 @@ pub(super) struct Worker {
     shared: Arc<FetcherContext>,
     inbox: Arc<Inbox>,
     client_id: String,
-    parts: BTreeMap<PartitionId, FollowedPartition>,
+    parts: HashMap<PartitionId, FollowedPartition>,
     /// Partitions whose position may differ from the one in the session.
     moved: BTreeSet<PartitionId>,
     pausing: BTreeSet<(Instant, PartitionId)>,
@@ -110,7 +111,7 @@ impl Worker {
             shared,
             inbox,
             client_id,
-            parts: BTreeMap::new(),
+            parts: HashMap::default(),
             moved: BTreeSet::new(),
             pausing: BTreeSet::new(),
             jobs: FuturesUnordered::new(),
@@ -247,7 +248,7 @@ impl Worker {
         let mut pending = VecDeque::new();
         let mut has_interrupted = false;
         let mut next_check = tokio::time::Instant::now() + CHECK_INTERVAL;
-        let mut check_from = PartitionId::default();
+        let mut unchecked = Vec::new();
         loop {
             self.apply_changes();
             if self.is_over(address) {
@@ -257,9 +258,7 @@ impl Worker {
             self.end_pauses(now);
             if now >= next_check {
                 next_check = now + CHECK_INTERVAL;
-                let mut keys = self.parts.range(check_from..).map(|(key, _)| *key);
-                self.moved.extend(keys.by_ref().take(READ_AGAIN_MAX));
-                check_from = keys.next().unwrap_or_default();
+                self.check_next(&mut unchecked);
             }
             self.update_positions();
             let may_send = match connection.under_way() {
@@ -310,6 +309,14 @@ impl Worker {
                 return ended;
             }
         }
+    }
+
+    /// Has the positions of some more partitions looked up. When none is `unchecked`, it begins with all of them again.
+    fn check_next(&mut self, unchecked: &mut Vec<PartitionId>) {
+        if unchecked.is_empty() {
+            unchecked.extend(self.parts.keys());
+        }
+        self.moved.extend(unchecked.drain(unchecked.len().saturating_sub(READ_AGAIN_MAX)..));
     }
 
     /// Returns how long the next request may wait at the leader. The wait doubles while there is nothing new, because each response costs

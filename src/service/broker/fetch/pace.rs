@@ -1,0 +1,92 @@
+//! How often a consumer without a session fetches, while records keep arriving.
+//!
+//! Each of its requests and responses names all its partitions, so a fetch costs both sides about the same with one record as with hundreds.
+//! At full speed such a consumer takes all the CPU time that there is, and producers then wait for a core at each step of replication. So
+//! after a response with records of several partitions, its next fetch is held for a time that grows with the idle ones.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::fetched::Fetched;
+
+/// A few times the CPU time that librdkafka and the broker need for an idle partition.
+const PAUSE_FOR_PARTITION: Duration = Duration::from_micros(15);
+/// The resolution of timers.
+const PAUSE_MIN: Duration = Duration::from_millis(1);
+const PAUSE_MAX: Duration = Duration::from_millis(25);
+
+/// The earliest time for the next fetch of a connection.
+#[derive(Debug, Default)]
+pub struct FetchPace(Mutex<Option<Instant>>);
+
+impl FetchPace {
+    pub(super) fn note_response(&self, fetched: &[Fetched]) {
+        *self.0.lock() = Summary::of(fetched).pause().map(|pause| Instant::now() + pause);
+    }
+
+    pub(super) fn take_earliest(&self) -> Option<Instant> {
+        self.0.lock().take()
+    }
+}
+
+/// The partitions of a response.
+#[derive(Debug, Clone, Copy, Default)]
+struct Summary {
+    idle: u32,
+    /// Those with records up to their end.
+    caught_up: u32,
+    /// Whether one has more records, an error or anything else that the client reacts to.
+    has_others: bool,
+}
+
+impl Summary {
+    fn of(fetched: &[Fetched]) -> Self {
+        let mut summary = Self::default();
+        for one in fetched {
+            if one.is_idle() {
+                summary.idle += 1;
+            } else if one.records().is_some_and(|records| !records.is_cut()) {
+                summary.caught_up += 1;
+            } else {
+                summary.has_others = true;
+            }
+        }
+        summary
+    }
+
+    /// A client that waits for each record before it sends the next one never gets those of two partitions at once.
+    fn pause(self) -> Option<Duration> {
+        let pause = PAUSE_FOR_PARTITION * self.idle;
+        if self.has_others || self.caught_up < 2 || pause < PAUSE_MIN {
+            return None;
+        }
+        Some(pause.min(PAUSE_MAX))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const STREAMING: Summary = Summary { idle: 400, caught_up: 2, has_others: false };
+
+    #[test]
+    fn pause_grows_with_the_idle_partitions_up_to_a_limit() {
+        let pause = |idle| Summary { idle, ..STREAMING }.pause();
+        assert_eq!(pause(60), None);
+        assert_eq!(pause(400), Some(Duration::from_millis(6)));
+        assert_eq!(pause(100_000), Some(PAUSE_MAX));
+    }
+
+    #[test]
+    fn lone_record_is_followed_by_no_pause() {
+        assert_eq!(Summary { caught_up: 1, ..STREAMING }.pause(), None);
+    }
+
+    #[test]
+    fn consumer_that_is_behind_or_has_an_error_is_not_held() {
+        assert_eq!(Summary { has_others: true, ..STREAMING }.pause(), None);
+    }
+}

@@ -1,0 +1,109 @@
+//! Moves a connection between its own data runtime and the shared one ([`crate::server::load`]).
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use ketcd_base::debug;
+
+use super::deadlines::Timer;
+use super::{ConnectionTask, PollBudget};
+use crate::security::stream;
+use crate::server::close_reason::CloseEvent;
+use crate::server::runtimes::{DataRuntime, DataRuntimes};
+use crate::telemetry::labels::CloseLabel;
+use crate::types::task;
+
+/// A connection that moves this many bytes in one poll would delay the others. It stays on its own runtime for [`BUSY_FOR`].
+const BUSY_BYTES: usize = 256 << 10;
+const BUSY_FOR: Duration = Duration::from_secs(2);
+
+/// Where a connection may run.
+pub(in crate::server) struct Placement {
+    runtimes: Arc<DataRuntimes>,
+    own: Arc<DataRuntime>,
+    /// Whether it has produced or fetched. Other connections gain nothing from the shared runtime, and their requests may take long.
+    pub(super) carries_records: bool,
+    busy_until: Duration,
+}
+
+impl Placement {
+    pub(in crate::server) const fn new(runtimes: Arc<DataRuntimes>, own: Arc<DataRuntime>) -> Self {
+        Self { runtimes, own, carries_records: false, busy_until: Duration::ZERO }
+    }
+
+    pub(super) fn own(&self) -> &Arc<DataRuntime> {
+        &self.own
+    }
+
+    pub(super) fn note_poll(&mut self, budget: &PollBudget, now: Duration) {
+        if budget.used_bytes() >= BUSY_BYTES {
+            self.busy_until = now + BUSY_FOR;
+        }
+    }
+
+    fn wanted(&self, now: Duration) -> &Arc<DataRuntime> {
+        if self.carries_records && now >= self.busy_until {
+            self.runtimes.shared().unwrap_or(&self.own)
+        } else {
+            &self.own
+        }
+    }
+}
+
+impl ConnectionTask {
+    /// Serves the connection until it ends. To be called on its own runtime.
+    pub(in crate::server) async fn run(mut self: Box<Self>) -> CloseEvent {
+        let own = Arc::clone(&self.placement.own);
+        loop {
+            let other = match self.serve_on(&own).await {
+                Left::Ended(ending) => return ending,
+                Left::For(other) => other,
+            };
+
+            let handle = other.handle.clone();
+            let stay = task::run_on(&handle, async move {
+                self.move_here();
+                let left = self.serve_on(&other).await;
+                (self, left)
+            });
+            match stay.await {
+                Ok((back, Left::For(_))) => self = back,
+                Ok((_, Left::Ended(ending))) => return ending,
+                Err(_) => return CloseEvent::quiet(CloseLabel::Shutdown),
+            }
+            self.move_here();
+        }
+    }
+
+    async fn serve_on(&mut self, here: &Arc<DataRuntime>) -> Left {
+        // One poll registers the task for the stop signal: the waker of a task stays the same. Later polls only check the flag.
+        let _ = poll_fn(|cx| Poll::Ready(self.stop.as_mut().poll(cx))).await;
+
+        poll_fn(|cx| {
+            here.note_traffic();
+            if let Poll::Ready(ending) = self.poll_once(cx) {
+                return Poll::Ready(Left::Ended(ending));
+            }
+
+            let wanted = self.placement.wanted(self.now);
+            if Arc::ptr_eq(wanted, here) { Poll::Pending } else { Poll::Ready(Left::For(Arc::clone(wanted))) }
+        })
+        .await
+    }
+
+    /// Has this thread wait for the socket and the deadlines. The timers of pending responses stay with the last runtime, which is harmless.
+    fn move_here(&mut self) {
+        self.alarm = Timer::default();
+        if let Err(error) = stream::move_to_this_runtime(&mut self.stream) {
+            debug!(%error, "another thread goes on waiting for the socket of a connection");
+        }
+    }
+}
+
+/// Why a connection has left a runtime.
+enum Left {
+    Ended(CloseEvent),
+    For(Arc<DataRuntime>),
+}

@@ -1,0 +1,77 @@
+//! Decides whether the connections that carry records share one data thread. Pure.
+//!
+//! A small batch passes the connections of its producer, its followers and its consumers. Each has a few microseconds of work, which is less
+//! than it costs to wake another thread and to fill the caches of its core. So they share a thread for as long as that has time to spare.
+
+use std::time::Duration;
+
+/// The load is the average over this time.
+const INTERVAL: Duration = Duration::from_millis(100);
+/// Above this part of one core, requests would begin to wait for each other on one thread.
+const HIGH: f64 = 0.6;
+/// After a high load, the thread is shared again when the load has been below this for [`LOW_FOR`].
+const LOW: f64 = 0.4;
+const LOW_FOR: Duration = Duration::from_secs(2);
+
+/// The CPU time of all data threads together.
+#[derive(Debug, Default)]
+pub(super) struct Load {
+    interval_start: Duration,
+    cpu_time: Duration,
+    /// Until when each connection stays on its own thread.
+    spread_until: Duration,
+}
+
+impl Load {
+    /// Adds the CPU time that a thread has used since its last call.
+    pub(super) fn add(&mut self, cpu_time: Duration, now: Duration) {
+        self.cpu_time += cpu_time;
+        let elapsed = now.saturating_sub(self.interval_start);
+        if elapsed < INTERVAL {
+            return;
+        }
+
+        let limit = if self.fits_one_thread(now) { HIGH } else { LOW };
+        if self.cpu_time > elapsed.mul_f64(limit) {
+            self.spread_until = now + LOW_FOR;
+        }
+        self.interval_start = now;
+        self.cpu_time = Duration::ZERO;
+    }
+
+    pub(super) fn fits_one_thread(&self, now: Duration) -> bool {
+        now >= self.spread_until
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Whether the load fits one thread after each interval, in which two threads have used these percents of a core together.
+    fn fits(percents: impl IntoIterator<Item = u32>) -> Vec<bool> {
+        let mut load = Load::default();
+        let mut now = Duration::ZERO;
+        let interval = |percent| {
+            for _thread in 0..2 {
+                now += INTERVAL / 2;
+                load.add(INTERVAL * percent / 200, now);
+            }
+            load.fits_one_thread(now)
+        };
+        percents.into_iter().map(interval).collect()
+    }
+
+    #[test]
+    fn one_interval_of_high_load_spreads_the_connections() {
+        assert_eq!(fits([10, 55, 55, 65]), [true, true, true, false]);
+    }
+
+    #[test]
+    fn thread_is_shared_again_only_after_the_load_has_stayed_low() {
+        assert_eq!(fits([100].into_iter().chain([50; 100])).last(), Some(&false));
+
+        let after_peak = fits([100].into_iter().chain([30; 100]));
+        assert_eq!(after_peak.iter().position(|fits| *fits), Some(20));
+    }
+}
