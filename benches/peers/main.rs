@@ -117,7 +117,7 @@ fn main() {
     fill_page_cache(&folder);
     let tls = Tls::write(&folder);
     let directory = || tempfile::tempdir_in(&folder).expect("a directory");
-    let mut table = Table::default();
+    let mut table = Table::new(&folder);
     for round in 0..number("KETCD_BENCH_ROUNDS", 5) {
         machine::measure(directory().path(), &mut table);
         // The brokers take turns to be first: the next one finds memory in another state.
@@ -155,9 +155,6 @@ fn main() {
                 load.measure(subject, directory().path(), &tls, &mut table);
             }
         }
-        // After every round, so that an interrupted run has results too.
-        std::fs::write(folder.join("table.md"), table.markdown()).expect("the table is written");
-        std::fs::write(folder.join("results.json"), table.json()).expect("the results are written");
         eprintln!("round {} is done", round + 1);
     }
     println!("{}", table.markdown());

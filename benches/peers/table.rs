@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::path::{Path, PathBuf};
 
 use harness::measure::cell;
 use serde::Serialize;
@@ -32,12 +33,19 @@ struct Row {
 }
 
 /// Rows in the order of the measurements.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Serialize)]
 pub struct Table {
     rows: Vec<Row>,
+    #[serde(skip)]
+    folder: PathBuf,
 }
 
 impl Table {
+    /// Its files in `folder` are written after each figure, so that an interrupted run has results too.
+    pub fn new(folder: &Path) -> Self {
+        Self { rows: Vec::new(), folder: folder.to_owned() }
+    }
+
     pub fn add(&mut self, subject: &'static str, figure: Figure) {
         let known = self.rows.iter().position(|row| row.name == figure.name);
         let index = known.unwrap_or_else(|| {
@@ -45,10 +53,10 @@ impl Table {
             self.rows.len() - 1
         });
         self.rows[index].runs.entry(subject).or_default().push(figure.value);
-    }
 
-    pub fn json(&self) -> String {
-        serde_json::to_string_pretty(self).expect("numbers and text")
+        let json = serde_json::to_string_pretty(self).expect("numbers and text");
+        std::fs::write(self.folder.join("results.json"), json).expect("the results are written");
+        std::fs::write(self.folder.join("table.md"), self.markdown()).expect("the table is written");
     }
 
     /// Medians, with the smallest and the largest value. A ratio is ketcd's value divided by the other one of the same round.
