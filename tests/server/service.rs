@@ -29,6 +29,8 @@ pub const GATED_EXCLUSIVE: u8 = b'x';
 /// The response is the name of the thread that has started the request.
 pub const THREAD: u8 = b't';
 pub const THREAD_EXCLUSIVE: u8 = b'T';
+/// The request keeps its thread for as many milliseconds as its argument says.
+pub const SLOW: u8 = b'w';
 
 pub struct TestService {
     pub calls: AtomicUsize,
@@ -86,6 +88,10 @@ impl Service for TestService {
             THREAD | THREAD_EXCLUSIVE => {
                 let name = std::thread::current().name().unwrap().to_owned();
                 Reply::Ready(Ok(answer(correlation, name.into())))
+            }
+            SLOW => {
+                pause_blocking(Duration::from_millis(u64::from(argument)));
+                Reply::Ready(Ok(answer(correlation, Bytes::new())))
             }
             NO_RESPONSE => Reply::Ready(Ok(Response::default())),
             CLOSE => Reply::Ready(Err(CloseReason::Malformed("requested close".into()))),

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use harness::eventually_blocking;
 
 use crate::server::service::{
-    Client, GATED, LARGE_RESPONSE, Running, THREAD, THREAD_EXCLUSIVE, options, request, start,
+    Client, GATED, LARGE_RESPONSE, Running, SLOW, THREAD, THREAD_EXCLUSIVE, options, request, start,
 };
 
 const SHARED: &str = "ketcd-data-0";
@@ -34,16 +34,18 @@ fn connections_without_records_stay_on_their_own_threads() {
 }
 
 #[test]
-fn connection_shares_a_thread_until_it_moves_many_bytes() {
-    let running = start(options());
-    let mut client = of_other_thread(&running);
-    eventually_blocking("it shares the thread", || thread_of(&mut client, THREAD) == SHARED);
+fn connection_shares_a_thread_until_it_moves_many_bytes_or_takes_long() {
+    for heavy in [request(1, LARGE_RESPONSE, 1024, 0), request(1, SLOW, 10, 0)] {
+        let running = start(options());
+        let mut client = of_other_thread(&running);
+        eventually_blocking("it shares the thread", || thread_of(&mut client, THREAD) == SHARED);
 
-    eventually_blocking("it is back on its own thread", || {
-        client.send(&request(1, LARGE_RESPONSE, 1024, 0));
-        client.reply();
-        thread_of(&mut client, THREAD) == OTHER
-    });
+        eventually_blocking("it is back on its own thread", || {
+            client.send(&heavy);
+            client.reply();
+            thread_of(&mut client, THREAD) == OTHER
+        });
+    }
 }
 
 #[test]
@@ -57,7 +59,7 @@ fn response_that_is_pending_while_its_connection_moves_is_sent_in_its_order() {
     eventually_blocking("the third is started", || running.service.calls() == 5);
     running.service.gate.add_permits(2);
     assert_eq!([client.reply().0, client.reply().0, client.reply().0], [0, 1, 2]);
-    assert_eq!(thread_of(&mut client, THREAD), SHARED);
+    eventually_blocking("it has moved", || thread_of(&mut client, THREAD) == SHARED);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //!
 //! Each of its requests and responses names all its partitions, so a fetch costs both sides about the same with one record as with hundreds.
 //! At full speed such a consumer takes all the CPU time that there is, and producers then wait for a core at each step of replication. So
-//! after a response with records of several partitions, its next fetch is held for a time that grows with the idle ones.
+//! after a response with records of many partitions, its next fetch is held for a time that grows with the idle ones.
 
 use std::time::Duration;
 
@@ -12,7 +12,12 @@ use tokio::time::Instant;
 use super::fetched::Fetched;
 
 /// A few times the CPU time that librdkafka and the broker need for an idle partition.
-const PAUSE_FOR_PARTITION: Duration = Duration::from_micros(15);
+const PAUSE_FOR_IDLE: Duration = Duration::from_micros(15);
+/// A pause must gather records at least this often, or the next one is shorter. Callers that each wait for their record before they send
+/// the next one would otherwise keep a long pause going, and spend all their time in it.
+const PAUSE_FOR_RECORDS: Duration = Duration::from_micros(700);
+/// So many partitions with records cause no pause.
+const FEW: u32 = 2;
 /// The resolution of timers.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(25);
@@ -56,13 +61,11 @@ impl Summary {
         summary
     }
 
-    /// A client that waits for each record before it sends the next one never gets those of two partitions at once.
     fn pause(self) -> Option<Duration> {
-        let pause = PAUSE_FOR_PARTITION * self.idle;
-        if self.has_others || self.caught_up < 2 || pause < PAUSE_MIN {
-            return None;
-        }
-        Some(pause.min(PAUSE_MAX))
+        let for_idle = PAUSE_FOR_IDLE * self.idle;
+        let for_records = PAUSE_FOR_RECORDS * self.caught_up.saturating_sub(FEW);
+        let pause = for_idle.min(for_records).min(PAUSE_MAX);
+        (pause >= PAUSE_MIN && !self.has_others).then_some(pause)
     }
 }
 
@@ -70,7 +73,7 @@ impl Summary {
 mod tests {
     use super::*;
 
-    const STREAMING: Summary = Summary { idle: 400, caught_up: 2, has_others: false };
+    const STREAMING: Summary = Summary { idle: 400, caught_up: 50, has_others: false };
 
     #[test]
     fn pause_grows_with_the_idle_partitions_up_to_a_limit() {
@@ -81,8 +84,10 @@ mod tests {
     }
 
     #[test]
-    fn lone_record_is_followed_by_no_pause() {
-        assert_eq!(Summary { caught_up: 1, ..STREAMING }.pause(), None);
+    fn few_records_are_followed_by_no_pause_or_a_short_one() {
+        let pause = |caught_up| Summary { caught_up, ..STREAMING }.pause();
+        assert_eq!([1, 2, 3].map(pause), [None; 3]);
+        assert_eq!(pause(4), Some(Duration::from_micros(1_400)));
     }
 
     #[test]

@@ -202,10 +202,11 @@ impl ConnectionTask {
             return Poll::Ready(ending);
         }
 
+        let begun = self.now;
         let mut budget = PollBudget::FULL;
         let result = self.poll_work(cx, &mut budget);
         if result.is_pending() {
-            self.placement.note_poll(&budget, self.now);
+            self.placement.note_poll(&budget, begun, self.shared.options.clock.elapsed());
             self.reader.rest();
             self.unread.set(self.unread_since.map_or(0, |_| self.pipeline.memory_bytes()));
             self.alarm.set(cx, self.now, self.next_deadline());

@@ -15,9 +15,11 @@ use crate::server::runtimes::{DataRuntime, DataRuntimes};
 use crate::telemetry::labels::CloseLabel;
 use crate::types::task;
 
-/// A connection that moves this many bytes in one poll would delay the others. It stays on its own runtime for [`BUSY_FOR`].
+/// A connection that moves so many bytes in one poll, or takes so long for it, would delay the others. It stays on its own runtime for
+/// [`BUSY_FOR`].
 const BUSY_BYTES: usize = 256 << 10;
-const BUSY_FOR: Duration = Duration::from_secs(2);
+const BUSY_TIME: Duration = Duration::from_millis(5);
+const BUSY_FOR: Duration = Duration::from_secs(5);
 
 /// Where a connection may run.
 pub(in crate::server) struct Placement {
@@ -37,8 +39,8 @@ impl Placement {
         &self.own
     }
 
-    pub(super) fn note_poll(&mut self, budget: &PollBudget, now: Duration) {
-        if budget.used_bytes() >= BUSY_BYTES {
+    pub(super) fn note_poll(&mut self, budget: &PollBudget, begun: Duration, now: Duration) {
+        if budget.used_bytes() >= BUSY_BYTES || now.saturating_sub(begun) >= BUSY_TIME {
             self.busy_until = now + BUSY_FOR;
         }
     }
