@@ -68,6 +68,13 @@ pub fn use_ordinary_pages() {
     let _ = rustix::thread::disable_transparent_huge_pages(true);
 }
 
+/// How long the calling thread has been ready to run without a core. 0 where Linux does not count that.
+pub fn run_delay_of_thread() -> std::time::Duration {
+    let statistics = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
+    let nanoseconds = statistics.split(' ').nth(1).and_then(|field| field.parse().ok());
+    std::time::Duration::from_nanos(nanoseconds.unwrap_or(0))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -128,7 +128,7 @@ impl Acceptor {
             peer,
             refused_batches: RefusedBatches::default(),
             share_sessions: ShareConnection::default(),
-            fetch_pace: FetchPace::default(),
+            fetch_pace: FetchPace::new(self.runtimes.are_cores_full()),
             login: identify::before_handshake(&self.listener.identification),
         });
         let Some(runtime) = self.runtimes.least_loaded() else { return };

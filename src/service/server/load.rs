@@ -1,4 +1,4 @@
-//! Decides whether the connections that carry records share one data thread. Pure.
+//! Decides whether the connections that carry records share one data thread, and whether the cores are full. Pure.
 //!
 //! A small batch passes the connections of its producer, its followers and its consumers. Each has a few microseconds of work, which is less
 //! than it costs to wake another thread and to fill the caches of its core. So they share a thread for as long as that has time to spare.
@@ -12,35 +12,55 @@ const HIGH: f64 = 0.6;
 /// After a high load, the thread is shared again when the load has been below this for [`LOW_FOR`].
 const LOW: f64 = 0.4;
 const LOW_FOR: Duration = Duration::from_secs(2);
+/// The cores count as full for this time after the threads have waited longer for them than they have run.
+const FULL_FOR: Duration = Duration::from_millis(300);
 
-/// The CPU time of all data threads together.
+/// The times of one or more threads.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct ThreadTimes {
+    pub(super) running: Duration,
+    /// Ready to run, but without a core.
+    pub(super) waiting: Duration,
+}
+
+/// The load of all data threads together.
 #[derive(Debug, Default)]
 pub(super) struct Load {
     interval_start: Duration,
-    cpu_time: Duration,
+    in_interval: ThreadTimes,
     /// Until when each connection stays on its own thread.
     spread_until: Duration,
+    full_until: Duration,
 }
 
 impl Load {
-    /// Adds the CPU time that a thread has used since its last call.
-    pub(super) fn add(&mut self, cpu_time: Duration, now: Duration) {
-        self.cpu_time += cpu_time;
+    /// Adds the times of a thread since its last call.
+    pub(super) fn add(&mut self, times: ThreadTimes, now: Duration) {
+        self.in_interval.running += times.running;
+        self.in_interval.waiting += times.waiting;
         let elapsed = now.saturating_sub(self.interval_start);
         if elapsed < INTERVAL {
             return;
         }
 
+        let ThreadTimes { running, waiting } = std::mem::take(&mut self.in_interval);
+        self.interval_start = now;
+
         let limit = if self.fits_one_thread(now) { HIGH } else { LOW };
-        if self.cpu_time > elapsed.mul_f64(limit) {
+        if running > elapsed.mul_f64(limit) {
             self.spread_until = now + LOW_FOR;
         }
-        self.interval_start = now;
-        self.cpu_time = Duration::ZERO;
+        if waiting > running {
+            self.full_until = now + FULL_FOR;
+        }
     }
 
     pub(super) fn fits_one_thread(&self, now: Duration) -> bool {
         now >= self.spread_until
+    }
+
+    pub(super) fn are_cores_full(&self, now: Duration) -> bool {
+        now < self.full_until
     }
 }
 
@@ -55,7 +75,7 @@ mod tests {
         let interval = |percent| {
             for _thread in 0..2 {
                 now += INTERVAL / 2;
-                load.add(INTERVAL * percent / 200, now);
+                load.add(ThreadTimes { running: INTERVAL * percent / 200, waiting: Duration::ZERO }, now);
             }
             load.fits_one_thread(now)
         };
@@ -73,5 +93,17 @@ mod tests {
 
         let after_peak = fits([100].into_iter().chain([30; 100]));
         assert_eq!(after_peak.iter().position(|fits| *fits), Some(20));
+    }
+
+    #[test]
+    fn cores_are_full_while_the_threads_wait_longer_than_they_run() {
+        let mut load = Load::default();
+        let running = INTERVAL / 4;
+        load.add(ThreadTimes { running, waiting: running / 2 }, INTERVAL);
+        assert!(!load.are_cores_full(INTERVAL));
+
+        load.add(ThreadTimes { running, waiting: running * 2 }, INTERVAL * 2);
+        assert!(load.are_cores_full(INTERVAL * 2));
+        assert!(!load.are_cores_full(INTERVAL * 2 + FULL_FOR));
     }
 }

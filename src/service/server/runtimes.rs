@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::listener::ServerError;
-use super::load::Load;
+use super::load::{Load, ThreadTimes};
 use super::options::ServerOptions;
 use crate::sys;
 use crate::types::{Clock, task};
@@ -22,7 +22,7 @@ use crate::types::{Clock, task};
 /// A thread counts as blocked if it runs no new task for this long.
 const BLOCKED_AFTER: Duration = Duration::from_millis(500);
 
-/// How often a runtime with traffic reports its CPU time. That timer also saves a system call for each request that waits: when a new timer
+/// How often a runtime with traffic reports its times. That timer also saves a system call for each request that waits: when a new timer
 /// is the next one, tokio interrupts the runtime's wait for events, even from its own thread.
 const TICK: Duration = Duration::from_millis(50);
 
@@ -55,18 +55,20 @@ pub(super) struct DataRuntimes {
     end: CancellationToken,
 }
 
-/// The [`Load`], and a copy of its result that connections read without a lock.
+/// The [`Load`], and copies of its results that connections read without a lock.
 #[derive(Debug)]
 struct SharedLoad {
     load: Mutex<Load>,
     fits_one_thread: AtomicBool,
+    are_cores_full: Arc<AtomicBool>,
 }
 
 impl SharedLoad {
-    fn add(&self, cpu_time: Duration) {
+    fn add(&self, times: ThreadTimes) {
         let now = Clock::system().elapsed();
         let mut load = self.load.lock();
-        load.add(cpu_time, now);
+        load.add(times, now);
+        self.are_cores_full.store(load.are_cores_full(now), Ordering::Relaxed);
         self.fits_one_thread.store(load.fits_one_thread(now), Ordering::Relaxed);
     }
 }
@@ -74,7 +76,11 @@ impl SharedLoad {
 impl DataRuntimes {
     pub(super) fn start(options: &ServerOptions) -> Result<Self, ServerError> {
         let end = CancellationToken::new();
-        let load = Arc::new(SharedLoad { load: Mutex::default(), fits_one_thread: AtomicBool::new(true) });
+        let load = Arc::new(SharedLoad {
+            load: Mutex::default(),
+            fits_one_thread: AtomicBool::new(true),
+            are_cores_full: Arc::default(),
+        });
         let first = Arc::new(DataRuntime::start(0, Arc::clone(&load), end.clone())?);
 
         let this = Self {
@@ -108,6 +114,11 @@ impl DataRuntimes {
     pub(super) fn shared(&self) -> Option<&Arc<DataRuntime>> {
         let fits = self.load.fits_one_thread.load(Ordering::Relaxed);
         (fits && !self.first.is_blocked.load(Ordering::Relaxed)).then_some(&self.first)
+    }
+
+    /// Set while the data threads wait longer for a core than they run.
+    pub(super) fn are_cores_full(&self) -> Arc<AtomicBool> {
+        Arc::clone(&self.load.are_cores_full)
     }
 
     /// The runtime with the fewest connections.
@@ -165,7 +176,7 @@ impl DataRuntime {
         let runtime = Builder::new_current_thread().enable_all().build().map_err(failed)?;
         let handle = runtime.handle().clone();
         let traffic = Arc::new(Notify::new());
-        task::spawn_on(&handle, report_cpu_time(Arc::clone(&traffic), load));
+        task::spawn_on(&handle, report_times(Arc::clone(&traffic), load));
 
         let thread = std::thread::Builder::new()
             .name(name.clone())
@@ -193,15 +204,18 @@ impl DataRuntime {
 }
 
 /// Runs on each data thread. Without traffic it does not wake the thread.
-async fn report_cpu_time(traffic: Arc<Notify>, load: Arc<SharedLoad>) {
-    let mut reported = Duration::ZERO;
+async fn report_times(traffic: Arc<Notify>, load: Arc<SharedLoad>) {
+    let mut reported = ThreadTimes::default();
     loop {
         traffic.notified().await;
         tokio::time::sleep(TICK).await;
 
-        let used = Clock::cpu_time_of_thread();
-        load.add(used.saturating_sub(reported));
-        reported = used;
+        let total =
+            ThreadTimes { running: Clock::cpu_time_of_thread(), waiting: sys::host::run_delay_of_thread() };
+        let running = total.running.saturating_sub(reported.running);
+        let waiting = total.waiting.saturating_sub(reported.waiting);
+        load.add(ThreadTimes { running, waiting });
+        reported = total;
     }
 }
 

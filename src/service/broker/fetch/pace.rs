@@ -1,9 +1,11 @@
-//! How often a consumer without a session fetches, while records keep arriving.
+//! How often a consumer without a session fetches, while records keep arriving and the cores are full.
 //!
 //! Each of its requests and responses names all its partitions, so a fetch costs both sides about the same with one record as with hundreds.
-//! At full speed such a consumer takes all the CPU time that there is, and producers then wait for a core at each step of replication. So
+//! At full speed such a consumer takes all the CPU time that is left, and producers then wait for a core at each step of replication. So
 //! after a response with records of many partitions, its next fetch is held for a time that grows with the idle ones.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -24,15 +26,24 @@ const PAUSE_MAX: Duration = Duration::from_millis(25);
 
 /// The earliest time for the next fetch of a connection.
 #[derive(Debug, Default)]
-pub struct FetchPace(Mutex<Option<Instant>>);
+pub struct FetchPace {
+    earliest: Mutex<Option<Instant>>,
+    are_cores_full: Arc<AtomicBool>,
+}
 
 impl FetchPace {
+    pub const fn new(are_cores_full: Arc<AtomicBool>) -> Self {
+        Self { earliest: Mutex::new(None), are_cores_full }
+    }
+
     pub(super) fn note_response(&self, fetched: &[Fetched]) {
-        *self.0.lock() = Summary::of(fetched).pause().map(|pause| Instant::now() + pause);
+        if self.are_cores_full.load(Ordering::Relaxed) {
+            *self.earliest.lock() = Summary::of(fetched).pause().map(|pause| Instant::now() + pause);
+        }
     }
 
     pub(super) fn take_earliest(&self) -> Option<Instant> {
-        self.0.lock().take()
+        self.earliest.lock().take()
     }
 }
 
