@@ -70,22 +70,18 @@ impl Table {
 
         let has = |subject: &&str| self.rows.iter().any(|row| row.runs.contains_key(subject));
         let others: Vec<&str> = ["earlier", "Kafka", LOOP].into_iter().filter(has).collect();
-        let _ = writeln!(
-            text,
-            "\n| load | unit | ketcd | {} |",
-            others.iter().map(|other| format!("{other} | ratio")).collect::<Vec<_>>().join(" | ")
-        );
+        let titles: Vec<String> = others.iter().map(|other| format!(" {other} | ratio |")).collect();
+        let _ = writeln!(text, "\n| load | unit | ketcd |{}", titles.concat());
         let _ = writeln!(text, "|---|---|---|{}", "---|---|".repeat(others.len()));
         for row in &self.rows {
             let Some(ketcd) = row.runs.get("ketcd") else { continue };
             let beside = |subject: &&str| {
-                let Some(other) = row.runs.get(subject) else { return "|".to_owned() };
+                let Some(other) = row.runs.get(subject) else { return " | |".to_owned() };
                 let ratios: Vec<f64> = ketcd.iter().zip(other).map(|(ketcd, other)| ketcd / other).collect();
-                format!("{} | {}", cell(other), cell(&ratios))
+                format!(" {} | {} |", cell(other), cell(&ratios))
             };
             let others: Vec<String> = others.iter().map(beside).collect();
-            let _ =
-                writeln!(text, "| {} | {} | {} | {} |", row.name, row.unit, cell(ketcd), others.join(" | "));
+            let _ = writeln!(text, "| {} | {} | {} |{}", row.name, row.unit, cell(ketcd), others.concat());
         }
         text
     }
