@@ -66,7 +66,9 @@ async fn data_threads_make_no_blocking_disk_calls() {
     let broken: Vec<_> = trace
         .lines()
         .filter(|line| thread_and_call(line).is_some_and(|(thread, _)| thread.starts_with(DATA_THREADS)))
-        // Calls that the C library and the allocator make when a thread starts.
+        // If another thread interrupts the line of a call, its first part has the arguments.
+        .filter(|line| !line.contains(" resumed>"))
+        // Calls that the C library, the allocator and the runtime make when a thread starts.
         .filter(|line| {
             !["/proc/", "/sys/", "/etc/"].iter().any(|kernel| line.contains(&format!("\"{kernel}")))
         })

@@ -1,6 +1,8 @@
 //! The machine: limits, page size, boot id.
 
-use std::io;
+use std::fs::File;
+use std::io::{self, Read as _, Seek as _};
+use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -68,16 +70,36 @@ pub fn use_ordinary_pages() {
     let _ = rustix::thread::disable_transparent_huge_pages(true);
 }
 
-/// How long the calling thread has been ready to run without a core. 0 where Linux does not count that.
-pub fn run_delay_of_thread() -> std::time::Duration {
-    let statistics = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
-    let nanoseconds = statistics.split(' ').nth(1).and_then(|field| field.parse().ok());
-    std::time::Duration::from_nanos(nanoseconds.unwrap_or(0))
+/// How long a thread has been ready to run without a core. Its file stays open, so that a data thread opens none while it serves.
+#[derive(Debug)]
+pub struct RunDelay(File);
+
+impl RunDelay {
+    /// `None` where Linux does not count that time.
+    pub fn of_this_thread() -> Option<Self> {
+        File::open("/proc/thread-self/schedstat").ok().map(Self)
+    }
+
+    pub fn total(&mut self) -> Option<Duration> {
+        self.0.rewind().ok()?;
+        let mut line = [0; 64];
+        let length = self.0.read(&mut line).ok()?;
+
+        let nanoseconds = str::from_utf8(line.get(..length)?).ok()?.split(' ').nth(1)?;
+        nanoseconds.parse().ok().map(Duration::from_nanos)
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn run_delay_can_be_read_again_and_never_goes_back() {
+        let Some(mut delay) = RunDelay::of_this_thread() else { return };
+        let first = delay.total().unwrap();
+        assert!(delay.total().unwrap() >= first);
+    }
 
     #[test]
     fn soft_limit_of_open_files_is_raised_to_hard_limit() {

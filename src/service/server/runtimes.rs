@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use super::listener::ServerError;
 use super::load::{Load, ThreadTimes};
 use super::options::ServerOptions;
-use crate::sys;
+use crate::sys::{self, host::RunDelay};
 use crate::types::{Clock, task};
 
 /// A thread counts as blocked if it runs no new task for this long.
@@ -205,13 +205,16 @@ impl DataRuntime {
 
 /// Runs on each data thread. Without traffic it does not wake the thread.
 async fn report_times(traffic: Arc<Notify>, load: Arc<SharedLoad>) {
+    let mut run_delay = RunDelay::of_this_thread();
     let mut reported = ThreadTimes::default();
     loop {
         traffic.notified().await;
         tokio::time::sleep(TICK).await;
 
-        let total =
-            ThreadTimes { running: Clock::cpu_time_of_thread(), waiting: sys::host::run_delay_of_thread() };
+        let total = ThreadTimes {
+            running: Clock::cpu_time_of_thread(),
+            waiting: run_delay.as_mut().and_then(RunDelay::total).unwrap_or(reported.waiting),
+        };
         let running = total.running.saturating_sub(reported.running);
         let waiting = total.waiting.saturating_sub(reported.waiting);
         load.add(ThreadTimes { running, waiting });
