@@ -8,6 +8,12 @@ use harness::{Broker, Etcd, Ports};
 
 use crate::{Subject, Tls};
 
+/// Kafka would otherwise remove the files of a deleted topic a minute later, during the next load.
+const DELETE_AT_ONCE: &str = "log.segment.delete.delay.ms=1000";
+/// The brokers count as idle if they use less CPU time than this in a second.
+const IDLE_CPU_TIME_MAX: Duration = Duration::from_millis(150);
+const BUSY_SECONDS_MAX: u32 = 60;
+
 pub struct Cluster {
     brokers: Vec<Broker>,
     _etcd: Option<Etcd>,
@@ -29,7 +35,11 @@ impl Cluster {
                     broker
                 }
                 None => {
-                    Broker::kafka(&data, &["--node", id, "--controller", &controller.first().to_string()])
+                    let controller = controller.first().to_string();
+                    Broker::kafka(
+                        &data,
+                        &["--node", id, "--controller", &controller, "--set", DELETE_AT_ONCE],
+                    )
                 }
             };
             broker.add_settings(tls.map_or(&[], |tls| &tls.settings));
@@ -46,6 +56,17 @@ impl Cluster {
     /// Of the brokers' processes.
     pub fn cpu_time(&self) -> Duration {
         self.brokers.iter().map(|broker| broker.cpu_time()).sum()
+    }
+
+    /// Waits until the brokers have finished their work in the background, but not for ever.
+    pub fn wait_until_idle(&self) {
+        for _ in 0..BUSY_SECONDS_MAX {
+            let before = self.cpu_time();
+            std::thread::sleep(Duration::from_secs(1));
+            if self.cpu_time() - before < IDLE_CPU_TIME_MAX {
+                return;
+            }
+        }
     }
 }
 

@@ -1,7 +1,9 @@
-//! CPU time and memory, read from `/proc`.
+//! CPU time, memory and reads from disks, taken from `/proc`.
 
 use std::path::Path;
 use std::process::Command;
+
+use ketcd::types::Clock;
 
 use crate::table::Figure;
 
@@ -32,10 +34,16 @@ pub fn clients() -> f64 {
     ticks(&fields, &[11, 12, 13, 14])
 }
 
-/// Seconds of this thread, in nanosecond steps.
+/// Seconds of this thread.
 pub fn thread() -> f64 {
-    let stat = read("/proc/thread-self/schedstat");
-    stat.split_whitespace().next().and_then(|ns| ns.parse::<f64>().ok()).expect("a number") / 1e9
+    Clock::cpu_time_of_thread().as_secs_f64()
+}
+
+/// The bytes that this machine has read from its disks since its start.
+pub fn bytes_from_disks() -> u64 {
+    let stat = read("/proc/vmstat");
+    let kib = stat.lines().find_map(|line| line.strip_prefix("pgpgin ")).expect("Linux reports it");
+    kib.parse::<u64>().expect("a number") << 10
 }
 
 /// CPU time of everything but the clients while `work` runs, including the time to write its data to the disk of `data`.

@@ -112,6 +112,9 @@ fn main() {
         loads.retain(|load| is_chosen(load.name));
         loads
     };
+    let mut applications = Application::all();
+    applications.retain(|load| is_chosen(&load.name()));
+
     let folder = PathBuf::from(ROOT).join("target/bench-peers");
     std::fs::create_dir_all(&folder).expect("a folder for the results");
     fill_page_cache(&folder);
@@ -124,10 +127,8 @@ fn main() {
         let mut order = Subject::chosen();
         let first = round as usize % order.len();
         order.rotate_left(first);
-        for load in Application::all().into_iter().filter(|load| is_chosen(&load.name())) {
-            for &subject in &order {
-                load.measure(subject, directory().path(), &tls, &mut table);
-            }
+        for &subject in &order {
+            Application::measure_all(&applications, subject, &folder, &tls, &mut table);
         }
         for &subject in &order {
             measure(subject, &chosen(Load::all(seconds, subject.sync_setting())), &folder, &mut table);

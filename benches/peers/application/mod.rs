@@ -12,10 +12,11 @@ use crate::loads::ketcd;
 use crate::table::{Figure, Table};
 use crate::{ROOT, Subject, Tls, connect};
 
-const TOPIC: &str = "events";
 /// Records a second.
 const RATE: u32 = 5_000;
 const SECONDS: u32 = 10;
+/// How long the first load runs on a new Kafka cluster before it is measured.
+const WARM_UP_KAFKA_SECONDS: u32 = 60;
 /// The highest rate is the last one whose 99th percentile is below this.
 const P99_MAX_MS: f64 = 100.0;
 /// The rates that are tried for that, in steps of the square root of 2.
@@ -29,6 +30,15 @@ const SECONDS_OF_STEP: u32 = 2;
 enum Library {
     Librdkafka,
     Java,
+}
+
+impl Library {
+    const fn warm_up_seconds(self) -> u32 {
+        match self {
+            Self::Librdkafka => 5,
+            Self::Java => 10,
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -58,26 +68,52 @@ impl Application {
         format!("application{library}-{}{groups}{tls}", self.partitions)
     }
 
-    pub fn measure(self, subject: Subject, data: &Path, tls: &Tls, table: &mut Table) {
-        let tls = self.has_tls.then_some(tls);
-        let cluster = Cluster::start(subject, data, tls);
-        let connect = connect(cluster.first(), tls);
-        ketcd(&format!("topic create {TOPIC} -p {} -r 3 --timeout 2m {connect}", self.partitions));
+    /// Runs the loads one after another: those without TLS on one cluster, the others on a second one. A JVM then has compiled its code.
+    pub fn measure_all(loads: &[Self], subject: Subject, folder: &Path, tls: &Tls, table: &mut Table) {
+        for tls in [None, Some(tls)] {
+            let loads: Vec<Self> =
+                loads.iter().copied().filter(|load| load.has_tls == tls.is_some()).collect();
+            if loads.is_empty() {
+                continue;
+            }
 
-        let figures = self.figures(subject, &cluster, tls);
+            let data = tempfile::tempdir_in(folder).expect("a directory");
+            let cluster = Cluster::start(subject, data.path(), tls);
+            let mut warm_up = if subject == Subject::Kafka { WARM_UP_KAFKA_SECONDS } else { 0 };
+            for load in loads {
+                load.measure(subject, &cluster, tls, std::mem::take(&mut warm_up), table);
+            }
+        }
+    }
+
+    fn measure(
+        self,
+        subject: Subject,
+        cluster: &Cluster,
+        tls: Option<&Tls>,
+        warm_up: u32,
+        table: &mut Table,
+    ) {
+        let connect = connect(cluster.first(), tls);
+        let topic = self.name();
+        ketcd(&format!("topic create {topic} -p {} -r 3 --timeout 2m {connect}", self.partitions));
+
+        let figures = self.figures(cluster, tls, warm_up);
         if figures.is_none() {
             eprintln!("{}: the client has given up on {}", self.name(), subject.name());
         }
         for figure in figures.into_iter().flatten() {
             table.add(subject.name(), figure);
         }
+
+        ketcd(&format!("topic delete {topic} --yes --timeout 2m {connect}"));
+        cluster.wait_until_idle();
     }
 
-    fn figures(self, subject: Subject, cluster: &Cluster, tls: Option<&Tls>) -> Option<[Figure; 4]> {
+    /// The load first runs for at least `warm_up` seconds.
+    fn figures(self, cluster: &Cluster, tls: Option<&Tls>, warm_up: u32) -> Option<[Figure; 4]> {
         let mut client = Client::start(self.command(cluster.first(), tls))?;
-        // A JVM compiles its code meanwhile.
-        let has_jvm = subject == Subject::Kafka || self.library == Library::Java;
-        client.run(RATE, if has_jvm { 15 } else { 5 })?;
+        client.run(RATE, warm_up.max(self.library.warm_up_seconds()))?;
 
         let before = cluster.cpu_time();
         let latency = client.run(RATE, SECONDS)?;
@@ -107,7 +143,7 @@ impl Application {
             }
         }
 
-        command.args([&broker.bootstrap(), TOPIC, &self.partitions.to_string(), &self.groups.to_string()]);
+        command.args([broker.bootstrap(), self.name(), self.partitions.to_string(), self.groups.to_string()]);
         command.args(tls.map(|tls| &tls.authority));
         command
     }
@@ -153,12 +189,14 @@ impl Client {
                 .any(|_| self.run(*rate, SECONDS_OF_STEP).is_some_and(|latency| latency.p99_ms < P99_MAX_MS))
         };
 
-        let rates = RATES.into_iter();
-        if latency.p99_ms < P99_MAX_MS {
-            rates.filter(|rate| *rate > RATE).take_while(is_met).last().unwrap_or(RATE)
-        } else {
-            rates.rev().filter(|rate| *rate < RATE).find(&mut is_met).unwrap_or(0)
+        let (lower, higher) = RATES.split_at(RATES.partition_point(|rate| *rate <= RATE));
+        if latency.p99_ms < P99_MAX_MS || is_met(&RATE) {
+            // Step by step, because a rate that is far too high leaves a backlog for minutes.
+            return higher.iter().copied().take_while(is_met).last().unwrap_or(RATE);
         }
+
+        let met = lower.partition_point(|rate| *rate < RATE && is_met(rate));
+        lower[..met].last().copied().unwrap_or(0)
     }
 }
 

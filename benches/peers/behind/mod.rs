@@ -14,6 +14,7 @@ use std::time::Instant;
 use harness::{Broker, disk, eventually_blocking};
 use rustix::fs::{Advice, fadvise};
 use serde_json::Value;
+use tempfile::TempDir;
 
 use self::reader::Reader;
 use self::sendfile::Files;
@@ -25,6 +26,9 @@ use crate::{Subject, Tls, connect, cpu, machine};
 const TOPIC: &str = "behind";
 const RECORDS: usize = 2_000_000;
 const RECORD_BYTES: usize = 1000;
+/// What other processes may read from the disk while records are read from memory.
+const OTHER_READS_BYTES_MAX: u64 = 20 << 20;
+const ATTEMPTS_MAX: u32 = 4;
 /// The states in which the records are read, in this order.
 const JUST_WRITTEN: &str = "just written";
 const SECOND_TIME: &str = "a second time";
@@ -97,11 +101,10 @@ impl Behind {
     /// Measures the loop, if it can serve this client.
     pub fn measure_loop(self, data: &Path, table: &mut Table) {
         if self.client == Client::Plain {
-            let files = Files::write(data, self.shape);
-            cpu::write_back(data);
-            self.add(LOOP, JUST_WRITTEN, &files.read_once(), table);
-            self.add(LOOP, SECOND_TIME, &files.read_once(), table);
-            evict(data);
+            let (files, data) = self.measure_from_memory(LOOP, data, table, Files::read_once, |data| {
+                Files::write(data, self.shape)
+            });
+            evict(data.path());
             self.add(LOOP, FROM_DISK, &files.read_once(), table);
         }
     }
@@ -116,19 +119,61 @@ impl Behind {
     }
 
     fn measure_passes(self, subject: Subject, data: &Path, tls: Option<&Tls>, table: &mut Table) {
-        let mut broker = subject.start(data, tls.map_or(&[], |tls| &tls.settings));
+        let read = |broker: &Broker| self.read_once(broker, tls);
+        let write = |data: &Path| self.start_with_records(subject, data, tls);
+        let (mut broker, data) = self.measure_from_memory(subject.name(), data, table, read, write);
+
+        let connect = connect(&broker, tls);
+        restart(&mut broker, data.path(), &connect);
+        self.add(subject.name(), FROM_DISK, &read(&broker), table);
+        broker.stop();
+    }
+
+    fn start_with_records(self, subject: Subject, data: &Path, tls: Option<&Tls>) -> Broker {
+        let broker = subject.start(data, tls.map_or(&[], |tls| &tls.settings));
         let connect = connect(&broker, tls);
         if subject == Subject::Kafka {
             // The JVM compiles its code meanwhile.
             ketcd(&format!("perf produce --topic warm-up --records 100000 --warmup 0s {connect}"));
             ketcd(&format!("perf consume --topic warm-up --duration 5s {connect}"));
         }
+
         self.write(&connect, data);
-        self.add(subject.name(), JUST_WRITTEN, &self.read_once(&broker, tls), table);
-        self.add(subject.name(), SECOND_TIME, &self.read_once(&broker, tls), table);
-        restart(&mut broker, data, &connect);
-        self.add(subject.name(), FROM_DISK, &self.read_once(&broker, tls), table);
-        broker.stop();
+        broker
+    }
+
+    /// Writes the records into a new directory in `folder`, and measures two reads. Returns what serves the records, and the directory.
+    ///
+    /// Some virtual machines empty their page cache from time to time. A read then comes from the disk, and everything is repeated.
+    fn measure_from_memory<S>(
+        self,
+        subject: &'static str,
+        folder: &Path,
+        table: &mut Table,
+        read: impl Fn(&S) -> Pass,
+        write: impl Fn(&Path) -> S,
+    ) -> (S, TempDir) {
+        let mut attempts = 0;
+        loop {
+            let data = tempfile::tempdir_in(folder).expect("a directory");
+            let server = write(data.path());
+            cpu::write_back(data.path());
+
+            let before = cpu::bytes_from_disks();
+            let first = read(&server);
+            let second = read(&server);
+            if cpu::bytes_from_disks() - before <= OTHER_READS_BYTES_MAX {
+                self.add(subject, JUST_WRITTEN, &first, table);
+                self.add(subject, SECOND_TIME, &second, table);
+                return (server, data);
+            }
+
+            attempts += 1;
+            eprintln!("{}: the records of {subject} have left the page cache", self.name);
+            if attempts == ATTEMPTS_MAX {
+                return (server, data);
+            }
+        }
     }
 
     fn measure_copy(self, subject: Subject, data: &Path, table: &mut Table) {
