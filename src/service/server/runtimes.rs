@@ -228,6 +228,21 @@ mod tests {
 
     use super::*;
 
+    #[test]
+    fn no_thread_is_shared_after_the_threads_have_reported_a_high_load() {
+        let runtimes = DataRuntimes::start(&ServerOptions::new(Vec::new())).unwrap();
+        assert!(runtimes.shared().is_some());
+
+        // The first interval begins with the process, and ends with the first report after 100 ms.
+        let running = Duration::from_secs(3_600);
+        support::eventually_blocking("the connections are spread", || {
+            runtimes.load.add(ThreadTimes { running, waiting: running * 2 });
+            runtimes.shared().is_none()
+        });
+        assert!(runtimes.are_cores_full().load(Ordering::Relaxed));
+        runtimes.end();
+    }
+
     #[tokio::test]
     async fn call_that_may_wait_for_a_disk_is_detected_on_every_data_thread() {
         let runtimes =

@@ -130,9 +130,11 @@ struct Fetch<'a> {
 impl Fetch<'_> {
     /// Holds the fetch if its [`FetchPace`] says so, but no longer than the client allows.
     async fn keep_pace(&self) {
-        let Some(earliest) = self.params.pace.and_then(FetchPace::take_earliest) else { return };
-        if !self.is_over && self.params.min_bytes() > 0 {
-            tokio::time::sleep_until(earliest.min(self.deadline.deadline())).await;
+        if let Some(pace) = self.params.pace
+            && !self.is_over
+            && self.params.min_bytes() > 0
+        {
+            pace.hold(self.deadline.deadline()).await;
         }
     }
 
@@ -142,7 +144,7 @@ impl Fetch<'_> {
         loop {
             let watching = if self.is_over { Watching::None } else { Watching::UntilEnough(&watch) };
             let total_bytes = self.reader().read_all(&mut fetched, watching).await;
-            if self.is_complete(&fetched, total_bytes) || self.follower_awaits_offsets(&fetched) {
+            if self.is_complete(&fetched, total_bytes) {
                 return fetched;
             }
 
@@ -166,22 +168,7 @@ impl Fetch<'_> {
             let mut fetched: Vec<_> = asked.into_iter().map(Fetched::unread).collect();
             let total_bytes = self.reader().read_all(&mut fetched, Watching::All(&watch)).await;
 
-            // Records and errors stay marked as changed, until the next request shows that the client has received them. The next read uses
-            // this order: partitions that did not fit come first.
-            let left_out = fetched.iter().filter(|one| one.is_left_out());
-            let with_content = fetched.iter().filter(|one| !one.is_left_out() && !one.is_idle());
-            watch.mark_all(left_out.chain(with_content).map(|one| &one.asked.key));
-
-            let is_complete =
-                self.is_complete(&fetched, total_bytes) || self.follower_awaits_offsets(&fetched);
-            let sent = fetched.iter().map(|one| (&one.asked.key, one.offsets(), one.resume_at()));
-            if (is_complete || self.are_too_many_unanswered(&fetched)) && session.note_sent(sent) {
-                return fetched;
-            }
-
-            let with_new_offsets = fetched.iter().filter(|one| one.is_idle() && one.is_new());
-            watch.mark_all(with_new_offsets.map(|one| &one.asked.key));
-            if is_complete {
+            if self.complete_in_session(session, &watch, &fetched, total_bytes) {
                 return fetched;
             }
 
@@ -194,12 +181,41 @@ impl Fetch<'_> {
         }
     }
 
+    /// Returns whether `fetched` is the response, and marks the partitions that the session must read again.
+    fn complete_in_session(
+        &self,
+        session: &SessionFetch,
+        watch: &FetchWaiter,
+        fetched: &[Fetched],
+        total_bytes: usize,
+    ) -> bool {
+        // Records and errors stay marked as changed, until the next request shows that the client has received them. The next read uses
+        // this order: partitions that did not fit come first.
+        let left_out = fetched.iter().filter(|one| one.is_left_out());
+        let with_content = fetched.iter().filter(|one| !one.is_left_out() && !one.is_idle());
+        watch.mark_all(left_out.chain(with_content).map(|one| &one.asked.key));
+
+        let is_complete = self.is_complete(fetched, total_bytes);
+        let sent = fetched.iter().map(|one| (&one.asked.key, one.offsets(), one.resume_at()));
+        if (is_complete || self.are_too_many_unanswered(fetched)) && session.note_sent(sent) {
+            return true;
+        }
+
+        // The session does not count these offsets as sent, so a later response has them.
+        let with_new_offsets = fetched.iter().filter(|one| one.is_idle() && one.is_new());
+        watch.mark_all(with_new_offsets.map(|one| &one.asked.key));
+        is_complete
+    }
+
     fn reader(&self) -> Reader<'_> {
         Reader::new(self.fetches, self.params, self.ready_before)
     }
 
     fn is_complete(&self, fetched: &[Fetched], total_bytes: usize) -> bool {
-        total_bytes >= self.params.min_bytes() || self.is_over || fetched.iter().any(Fetched::is_due)
+        total_bytes >= self.params.min_bytes()
+            || self.is_over
+            || fetched.iter().any(Fetched::is_due)
+            || self.follower_awaits_offsets(fetched)
     }
 
     /// Whether a follower needs new offsets immediately: DeleteRecords waits for its log start, and its consumers for its high watermark.

@@ -13,14 +13,14 @@ use tokio::time::Instant;
 
 use super::fetched::Fetched;
 
-/// A few times the CPU time that librdkafka and the broker need for an idle partition.
-const PAUSE_FOR_IDLE: Duration = Duration::from_micros(15);
+/// librdkafka and the broker together need about 2 µs of CPU time for an idle partition, so these then take a twentieth of a core.
+const PAUSE_FOR_IDLE: Duration = Duration::from_micros(40);
 /// A pause must gather records at least this often, or the next one is shorter. Callers that each wait for their record before they send
 /// the next one would otherwise keep a long pause going, and spend all their time in it.
 const PAUSE_FOR_RECORDS: Duration = Duration::from_micros(700);
-/// So many partitions with records cause no pause.
-const FEW: u32 = 2;
-/// The resolution of timers.
+/// The first partitions with records add nothing to the pause, because a few callers alone already write to several.
+const UNCOUNTED_PARTITIONS: u32 = 2;
+/// Timers are not more exact than this, so a shorter pause is left out.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(25);
 
@@ -38,12 +38,20 @@ impl FetchPace {
 
     pub(super) fn note_response(&self, fetched: &[Fetched]) {
         if self.are_cores_full.load(Ordering::Relaxed) {
-            *self.earliest.lock() = Summary::of(fetched).pause().map(|pause| Instant::now() + pause);
+            self.begin_pause(Summary::of(fetched));
         }
     }
 
-    pub(super) fn take_earliest(&self) -> Option<Instant> {
-        self.earliest.lock().take()
+    fn begin_pause(&self, response: Summary) {
+        *self.earliest.lock() = response.pause().map(|pause| Instant::now() + pause);
+    }
+
+    /// Waits until the pause after the last response is over, or until `latest`.
+    pub(super) async fn hold(&self, latest: Instant) {
+        let earliest = self.earliest.lock().take();
+        if let Some(earliest) = earliest {
+            tokio::time::sleep_until(earliest.min(latest)).await;
+        }
     }
 }
 
@@ -74,7 +82,7 @@ impl Summary {
 
     fn pause(self) -> Option<Duration> {
         let for_idle = PAUSE_FOR_IDLE * self.idle;
-        let for_records = PAUSE_FOR_RECORDS * self.caught_up.saturating_sub(FEW);
+        let for_records = PAUSE_FOR_RECORDS * self.caught_up.saturating_sub(UNCOUNTED_PARTITIONS);
         let pause = for_idle.min(for_records).min(PAUSE_MAX);
         (pause >= PAUSE_MIN && !self.has_others).then_some(pause)
     }
@@ -82,6 +90,8 @@ impl Summary {
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt as _;
+
     use super::*;
 
     const STREAMING: Summary = Summary { idle: 400, caught_up: 50, has_others: false };
@@ -89,8 +99,8 @@ mod tests {
     #[test]
     fn pause_grows_with_the_idle_partitions_up_to_a_limit() {
         let pause = |idle| Summary { idle, ..STREAMING }.pause();
-        assert_eq!(pause(60), None);
-        assert_eq!(pause(400), Some(Duration::from_millis(6)));
+        assert_eq!(pause(20), None);
+        assert_eq!(pause(400), Some(Duration::from_millis(16)));
         assert_eq!(pause(100_000), Some(PAUSE_MAX));
     }
 
@@ -99,6 +109,27 @@ mod tests {
         let pause = |caught_up| Summary { caught_up, ..STREAMING }.pause();
         assert_eq!([1, 2, 3].map(pause), [None; 3]);
         assert_eq!(pause(4), Some(Duration::from_micros(1_400)));
+    }
+
+    #[tokio::test]
+    async fn next_fetch_is_held_for_the_pause_and_the_one_after_it_is_not() {
+        let pace = FetchPace::default();
+        let responded = Instant::now();
+        let latest = responded + Duration::from_secs(3_600);
+
+        pace.begin_pause(STREAMING);
+        pace.hold(latest).await;
+        assert!(responded.elapsed() >= STREAMING.pause().unwrap());
+        assert!(pace.hold(latest).now_or_never().is_some());
+    }
+
+    #[tokio::test]
+    async fn fetch_is_not_held_beyond_its_own_time_limit() {
+        let now = Instant::now();
+        let earliest = now + Duration::from_secs(3_600);
+        let pace = FetchPace { earliest: Mutex::new(Some(earliest)), ..FetchPace::default() };
+
+        assert!(tokio::time::timeout(Duration::from_secs(60), pace.hold(now)).await.is_ok());
     }
 
     #[test]

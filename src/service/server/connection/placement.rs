@@ -15,10 +15,11 @@ use crate::server::runtimes::{DataRuntime, DataRuntimes};
 use crate::telemetry::labels::CloseLabel;
 use crate::types::task;
 
-/// A connection that moves so many bytes in one poll, or takes so long for it, would delay the others. It stays on its own runtime for
-/// [`BUSY_FOR`].
+/// A connection that moves this many bytes in one poll would delay the others, so it counts as busy.
 const BUSY_BYTES: usize = 256 << 10;
+/// The same holds for a poll that takes this long.
 const BUSY_TIME: Duration = Duration::from_millis(5);
+/// How long a busy connection stays on its own runtime.
 const BUSY_FOR: Duration = Duration::from_secs(5);
 
 /// Where a connection may run.
@@ -95,7 +96,7 @@ impl ConnectionTask {
         .await
     }
 
-    /// Has this thread wait for the socket and the deadlines. The timers of pending responses stay with the last runtime, which is harmless.
+    /// Registers the socket and the deadlines with this runtime. The timers of pending responses stay with the last one, which is harmless.
     fn move_here(&mut self) {
         self.alarm = Timer::default();
         if let Err(error) = stream::move_to_this_runtime(&mut self.stream) {

@@ -311,7 +311,7 @@ impl Worker {
         }
     }
 
-    /// Has the positions of some more partitions looked up. When none is `unchecked`, it begins with all of them again.
+    /// Marks the next few `unchecked` partitions as moved, so that their positions are read. After the last one it begins again.
     fn check_next(&mut self, unchecked: &mut Vec<PartitionId>) {
         if unchecked.is_empty() {
             unchecked.extend(self.parts.keys());
