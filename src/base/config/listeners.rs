@@ -10,7 +10,7 @@ use super::security;
 use super::sources::origin::Origin;
 use crate::security::sasl::listener::SecurityProtocol;
 
-const PROTOCOL_MAP: &str = "listener.security.protocol.map";
+pub const PROTOCOL_MAP: &str = "listener.security.protocol.map";
 
 /// One `NAME://host:port`.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -96,7 +96,9 @@ mod tests {
 
     #[test]
     fn run_delay_can_be_read_again_and_never_goes_back() {
-        let Some(mut delay) = RunDelay::of_this_thread() else { return };
+        let Some(mut delay) = RunDelay::of_this_thread() else {
+            return support::skip("this kernel has no scheduler statistics");
+        };
         let first = delay.total().unwrap();
         assert!(delay.total().unwrap() >= first);
     }

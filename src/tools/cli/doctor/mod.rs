@@ -16,13 +16,13 @@ use crate::cli::prelude::*;
 use crate::client::admin::configs::Resource;
 use crate::client::admin::topics::{self, new_topic};
 use crate::client::{BrokerConn, ClientError};
+use crate::config::PROTOCOL_MAP;
 use crate::protocol::records::compression::Codec;
 use crate::security::client::ClientSecurity;
 use crate::types::{Clock, random};
 
 const ADVERTISED: &str = "advertised.listeners";
 const LISTENERS: &str = "listeners";
-const PROTOCOLS: &str = "listener.security.protocol.map";
 
 /// Options of `ketcd doctor`.
 #[derive(Debug, clap::Args)]
@@ -184,7 +184,7 @@ async fn enter(
     let logged_in = logged_in.map_err(|error| match error {
         ClientError::Closed { .. } => fault(
             "the broker closes the connection of a client that does not authenticate",
-            PROTOCOLS,
+            PROTOCOL_MAP,
             "this listener requires SASL authentication: -X security.protocol=SASL_PLAINTEXT or SASL_SSL, with a user and a password",
         ),
         other => with_key(other.into(), None),
@@ -201,7 +201,7 @@ fn protocol_fault(error: ClientError) -> Error {
     match error {
         ClientError::LooksLikeTls { .. } | ClientError::Closed { .. } => fault(
             error,
-            PROTOCOLS,
+            PROTOCOL_MAP,
             "a TLS listener closes the connection like this: -X security.protocol=SSL or SASL_SSL",
         ),
         ClientError::LooksLikeHttp { .. } => fault(

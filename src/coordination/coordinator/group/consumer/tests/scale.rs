@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use rustix::time::{ClockId, clock_gettime};
-
 use super::client::Client;
 use super::world::World;
 use crate::coordinator::group::command::{Command, GroupState, Response};
 use crate::protocol::error::ErrorCode;
+use crate::types::Clock;
 
 fn joined(world: &mut World, members: usize) -> Vec<Client> {
     let mut clients: Vec<Client> =
@@ -58,19 +57,14 @@ fn stable_group(members: usize) -> (World, Vec<Client>) {
     (world, clients)
 }
 
-/// The CPU time of this thread. It does not grow while other threads or processes run.
-fn cpu_time() -> Duration {
-    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap()
-}
-
 /// The CPU time of ten heartbeats without changes: the median over all members, which an interruption does not change.
 fn cost_of_heartbeats(world: &mut World, clients: &mut [Client]) -> Duration {
     let cost = |ten: &mut [Client]| {
-        let begin = cpu_time();
+        let begin = Clock::cpu_time_of_thread();
         for client in ten {
             assert_eq!(beat(world, client), 0, "nothing changed, so nothing is written");
         }
-        cpu_time() - begin
+        Clock::cpu_time_of_thread() - begin
     };
     let mut costs: Vec<_> = clients.chunks_mut(10).map(cost).collect();
     costs.sort();
