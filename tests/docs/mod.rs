@@ -10,15 +10,20 @@
 //! | the name of a file | The reader saves the block there. |
 //! | `kubernetes`, `container`, `registry` | The commands need this and are skipped. |
 //!
-//! A block in an HTML comment prepares what the reader of the page has already.
+//! A block in an HTML comment prepares what the reader of the page has already. [`references`] generates the tables that repeat the code.
 
 mod long;
 mod page;
+mod references;
 
 use std::path::Path;
 
 use harness::program;
 use page::{BlockAction, Page, pages};
+
+const EXAMPLE_IDS: [&str; 2] = ["1", "ASNFZ4mrze_-3LqYdlQyEA"];
+const FOR_DEVELOPERS: [&str; 4] =
+    ["tests/README.md", "src/ARCHITECTURE.md", ".github/CONTRIBUTING.md", ".github/SECURITY.md"];
 
 #[test]
 fn most_commands_run() {
@@ -40,23 +45,28 @@ fn most_commands_run() {
     assert!(run > 2 * skipped);
 }
 
+fn usage_error(command: &str) -> Option<String> {
+    let words = command.split_whitespace().skip(1);
+    let done = program::command().args(words).arg("--help").output().unwrap();
+    if done.status.success() { None } else { Some(String::from_utf8_lossy(&done.stderr).into_owned()) }
+}
+
 /// Commands in the text are examples with names such as TOPIC: their subcommands and options must exist.
 #[test]
 fn program_knows_commands_in_text() {
     for page in pages() {
         for span in page.spans.iter().filter(|span| span.starts_with("ketcd ")) {
             let command = span.split(['|', '>']).next().unwrap().replace("..", "");
-            let words = command.split_whitespace().skip(1);
-            let done = program::command().args(words).arg("--help").output().unwrap();
-            let errors = String::from_utf8_lossy(&done.stderr);
-            assert!(done.status.success(), "{}: `{span}`: {errors}", page.path);
+            // `ID` stands for that of a broker or of a topic.
+            let errors = EXAMPLE_IDS.map(|id| usage_error(&command.replace(" ID", &format!(" {id}"))));
+            assert!(errors.contains(&None), "{}: `{span}`: {errors:?}", page.path);
         }
     }
 }
 
 #[test]
 fn links_lead_to_files_and_headings() {
-    for page in pages().into_iter().chain(["tests/README.md", "src/ARCHITECTURE.md"].map(Page::read)) {
+    for page in pages().into_iter().chain(FOR_DEVELOPERS.map(Page::read)) {
         for link in page.links.iter().filter(|link| !link.contains("://")) {
             let (file, heading) = link.split_once('#').unwrap_or((link, ""));
             let folder = Path::new(&page.path).parent().unwrap();

@@ -1,4 +1,4 @@
-//! The restore from a bucket after the loss of all volumes, by the steps of docs/kubernetes.md.
+//! The restore from a bucket after the loss of all volumes, by the steps of docs/disaster-recovery.md.
 
 use harness::load::Target as _;
 use harness::{Bucket, client, copy_directory, directory};

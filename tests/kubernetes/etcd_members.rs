@@ -31,7 +31,7 @@ async fn member_joins_again_and_a_backup_replaces_a_lost_etcd() {
     change_password(&cluster);
     load.progress(&load.window("another password")).await;
 
-    // The steps of docs/kubernetes.md.
+    // The steps of docs/disaster-recovery.md.
     cluster.run_job("backup");
     let begun = Instant::now();
     cluster.kubectl("exec ketcd-0 -- ketcd meta restore /data/log");

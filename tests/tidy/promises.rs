@@ -5,6 +5,8 @@ use std::path::Path;
 
 use harness::repository;
 
+const PAGES: [&str; 2] = ["docs/tiered-storage.md", "docs/disaster-recovery.md"];
+
 fn code_below(folder: &Path) -> String {
     let mut code = String::new();
     for path in std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
@@ -19,7 +21,7 @@ fn code_below(folder: &Path) -> String {
 
 #[test]
 fn each_promise_is_in_the_manual_and_has_its_tests() {
-    let manual = read_to_string(repository("docs/tiered-storage.md")).unwrap();
+    let manual = PAGES.map(|page| read_to_string(repository(page)).unwrap()).concat();
     let manual = manual.split_whitespace().collect::<Vec<_>>().join(" ");
     let code = code_below(&repository("src")) + &code_below(&repository("tests"));
 

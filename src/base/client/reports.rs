@@ -46,95 +46,182 @@ pub const UNREADABLE_OFFSET: i64 = -2;
 pub const WHY_ENTRY: &str = "ketcd.why.";
 
 enumeration! {
-    /// A kind of problem. Its name is stable, because alerts use it.
+    /// A kind of problem. Its name is stable, because alerts use it. The comments of the variants are the table in `docs/health.md`.
     #[derive(Serialize)]
     #[serde(rename_all = "snake_case")]
     pub enum ProblemKind {
         /// Log directories are offline after an I/O error, or could not be opened.
+        ///
+        /// Repair: [Replace the disk](failures.md#replace-a-disk), or repair it and restart the broker.
         LogDirectoryFailed => "log_directory_failed",
         /// Log directories take no records because their disk is full.
+        ///
+        /// Repair: [Free space or grow the disk](failures.md#a-disk-is-full).
         LogDirectoryFull => "log_directory_full",
         /// The disks of log directories do not respond, or did not a short time ago.
+        ///
+        /// Repair: [Check the disk or volume](failures.md#a-disk-hangs).
         LogDirectoryHangs => "log_directory_hangs",
         /// No files can be written in log directories, although their disks work.
+        ///
+        /// Repair: Give the files back to the broker's user with `chown -R`.
         LogDirectoryNotWritable => "log_directory_not_writable",
         /// Writes to logs keep failing although their directories work.
+        ///
+        /// Repair: [Remove the cause](failures.md#a-log-cannot-be-written) that the message names.
         LogsNotWritten => "logs_not_written",
         /// Replicas of this broker keep failing to fetch from their leaders.
+        ///
+        /// Repair: Remove the cause that the message names, such as a wrong password on the inter-broker listener.
         ReplicasNotFetched => "replicas_not_fetched",
         /// Writes with acks=all wait for followers that are still in the ISR.
+        ///
+        /// Repair: Check the problems of the brokers that the message names, and their network.
         FollowersStalled => "followers_stalled",
         /// Writes with acks=all wait long for followers, again and again.
+        ///
+        /// Repair: Check the disk, CPU and network of the follower.
         FollowersSlow => "followers_slow",
         /// This broker cannot reach other registered brokers, or could not a short time ago.
+        ///
+        /// Repair: [Repair the network](failures.md#broken-links).
         BrokersUnreachable => "brokers_unreachable",
         /// This broker reaches too few replicas of partitions that it leads, and does not hand them over by itself.
+        ///
+        /// Repair: [Repair the network](failures.md#broken-links), or drain this broker.
         LeaderCutOff => "leader_cut_off",
         /// Elections wait until registered replicas say how complete their logs are.
+        ///
+        /// Repair: Wait for the broker that the message names, or [elect without it](failures.md#a-partition-has-no-leader).
         LogsNotCompared => "logs_not_compared",
         /// Logs cannot be opened although their directories work.
+        ///
+        /// Repair: [Remove the cause](failures.md#a-log-cannot-be-written) that the message names.
         LogsNotOpened => "logs_not_opened",
         /// etcd does not respond.
+        ///
+        /// Repair: [Check etcd and the network to it](failures.md#etcd-is-unreachable).
         EtcdUnreachable => "etcd_unreachable",
         /// etcd's database has reached its limit: etcd refuses every write.
+        ///
+        /// Repair: [Compact and defragment etcd](failures.md#etcd-is-full).
         EtcdFull => "etcd_full",
         /// etcd's database is near its limit.
+        ///
+        /// Repair: [Compact and defragment etcd](failures.md#etcd-is-full).
         EtcdNearlyFull => "etcd_nearly_full",
         /// Members of etcd do not respond, do not vote or are behind.
+        ///
+        /// Repair: Start the member, or [replace it](failures.md#a-member-of-etcd-is-lost).
         EtcdMembers => "etcd_members",
-        /// etcd has found that the data of a member is damaged.
+        /// etcd has found that the data of a member is corrupt, and refuses every write.
+        ///
+        /// Repair: [Replace the member](failures.md#a-member-of-etcd-is-lost) of `etcdctl alarm list`, then run `etcdctl alarm disarm`.
         EtcdCorrupt => "etcd_corrupt",
         /// This broker's session in etcd has ended: other brokers may take over its partitions.
+        ///
+        /// Repair: The broker registers again by itself. If it cannot, the message says why.
         Fenced => "fenced",
         /// Replicas have newer leader epochs than etcd, which was restored from a backup.
+        ///
+        /// Repair: [Choose the newer or the older metadata](disaster-recovery.md#etcd-was-restored-from-a-snapshot).
         EtcdRolledBack => "etcd_rolled_back",
         /// This broker follows an etcd that another broker refuses, because that one has seen later changes.
+        ///
+        /// Repair: [Choose the newer or the older metadata](disaster-recovery.md#etcd-was-restored-from-a-snapshot).
         EtcdRefusedByOther => "etcd_refused_by_other",
         /// Restored values that would delete records or open access wait for an operator.
+        ///
+        /// Repair: [Confirm or replace the values](disaster-recovery.md#values-that-are-held-back).
         RestoredValuesHeld => "restored_values_held",
         /// This broker runs with `etcd.accept.rollback`: it would also accept an etcd that lost everything.
+        ///
+        /// Repair: Remove `etcd.accept.rollback`, and restart the broker.
         RollbackAccepted => "rollback_accepted",
         /// Values in etcd cannot be read.
+        ///
+        /// Repair: Correct the keys that the broker's log names, or [restore the
+        /// metadata](disaster-recovery.md#undo-a-mistake-in-the-metadata).
         EtcdUnreadable => "etcd_unreadable",
         /// Logs of topics that etcd does not contain are kept and not served.
+        ///
+        /// Repair: [Adopt or delete the strays](disaster-recovery.md#strays).
         StrayLogs => "stray_logs",
-        /// Records are damaged and not served.
+        /// Some records of a log are corrupt and not served.
+        ///
+        /// Repair: Another replica repairs them. Without one, [repair the log](failures.md#records-are-corrupt).
         DamagedRecords => "damaged_records",
-        /// Logs are damaged, no other replica has their records, and they are not served.
+        /// Logs are corrupt and not served, and no other replica has their records.
+        ///
+        /// Repair: [Repair the log](failures.md#records-are-corrupt).
         DamagedLogs => "damaged_logs",
         /// Logs of compacted topics are not compacted.
+        ///
+        /// Repair: Enable the log cleaner, or remove the cause that the broker's log names. Then restart the broker.
         NotCompacted => "not_compacted",
         /// No replica has some committed records any more.
+        ///
+        /// Repair: Produce the records again from their source, if you can.
         LostRecords => "lost_records",
         /// Logs are missing, and the number of their records is unknown.
+        ///
+        /// Repair: Produce the records again from their source, if there were any.
         LostLogs => "lost_logs",
         /// This broker was asked to stop, and waits until its partitions can do without it.
+        ///
+        /// Repair: Start the broker that the message names, or send a second signal to stop at once.
         Draining => "draining",
         /// This broker has given all its replicas away, and still runs.
+        ///
+        /// Repair: Stop the broker, or use it again with `ketcd cluster drain ID --undo`.
         Drained => "drained",
         /// The controller cannot replace replicas of brokers that are gone.
+        ///
+        /// Repair: Add a broker or disk space, as the message says.
         ReplicasNotReplaced => "replicas_not_replaced",
         /// An advertised address refuses connections.
+        ///
+        /// Repair: Correct `advertised.listeners`. On Kubernetes, add the Service for the node port.
         AddressRefused => "address_refused",
         /// A certificate of this broker has expired, or is not valid yet.
+        ///
+        /// Repair: [Renew the certificate](security.md#renewal-and-expiry).
         CertificateInvalid => "certificate_invalid",
         /// There are other brokers, and a TLS handshake of this broker with itself fails on the listener between them.
+        ///
+        /// Repair: [Correct the certificate or the trust store](security.md#renewal-and-expiry).
         InterBrokerTls => "inter_broker_tls",
         /// The controller cannot apply the files in `resources.path`.
+        ///
+        /// Repair: Correct the files. `ketcd apply -f DIR --dry-run` shows all errors.
         ResourcesNotApplied => "resources_not_applied",
         /// Topics of `create.topics` cannot be created.
+        ///
+        /// Repair: Correct `create.topics`, or start the brokers that its replicas need.
         TopicsNotCreated => "topics_not_created",
         /// The state of share partitions that this broker leads cannot be loaded or stored.
+        ///
+        /// Repair: Bring the partitions of `__share_group_state` back in sync.
         ShareStateUnavailable => "share_state_unavailable",
         /// Share groups that this broker coordinates have lost the state of partitions.
+        ///
+        /// Repair: Stop the group's members, and choose a position with `ketcd group seek`.
         ShareStateLost => "share_state_lost",
         /// Records of share groups wait for dead-letter topics that cannot be written.
+        ///
+        /// Repair: Make the [dead-letter topic](share-groups.md#a-dead-letter-topic) writable, or unset it.
         DeadLettersNotWritten => "dead_letters_not_written",
-        /// The store of tiered storage is away or wrong, or manifests in it cannot be used.
+        /// The object storage of tiered topics does not respond or refuses calls, or manifests in it cannot be used.
+        ///
+        /// Repair: [Find the cause](tiered-storage.md#the-store-fails).
         RemoteStorageFailing => "remote_storage_failing",
         /// Records that only the bucket should have are missing or damaged there.
+        ///
+        /// Repair: [Bring the objects back, or give the records up](tiered-storage.md#records-in-the-bucket-are-unreadable).
         RemoteRecordsUnreadable => "remote_records_unreadable",
         /// The backup of the metadata or of committed offsets cannot be written to the bucket.
+        ///
+        /// Repair: [Find the cause](tiered-storage.md#the-store-fails).
         RemoteBackupFailing => "remote_backup_failing",
     }
 }
@@ -157,43 +244,77 @@ impl Problem {
 }
 
 enumeration! {
-    /// A kind of warning. Its name is stable, because alerts use it.
+    /// A kind of warning. Its name is stable, because alerts use it. The comments of the variants are the table in `docs/health.md`.
     #[derive(Serialize)]
     #[serde(rename_all = "snake_case")]
     pub enum WarningKind {
         /// Replicas of a partition share a rack although another rack has none. Only the controller reports it.
+        ///
+        /// Repair: Run `ketcd cluster rebalance`.
         ReplicasShareRack => "replicas_share_rack",
         /// Replicas of a partition share a node although another node has fewer. Only the controller reports it.
+        ///
+        /// Repair: Run `ketcd cluster rebalance`.
         ReplicasShareNode => "replicas_share_node",
         /// Records that the winner of an election lacked are kept as strays.
+        ///
+        /// Repair: [Read or delete the records](failures.md#records-that-the-new-leader-lacks).
         RecordsSetAside => "records_set_aside",
         /// The settings describe a cluster with other nodes, but this broker has its own embedded store.
+        ///
+        /// Repair: [Give all containers the same voters](compose.md#several-brokers).
         SeparateCluster => "separate_cluster",
         /// The clock of this broker differs from those of the others.
+        ///
+        /// Repair: Synchronize the [clocks](failures.md#clocks), for example with NTP.
         ClockDiffers => "clock_differs",
         /// `etcd.dedicated` is set, and etcd does not let this broker compact its history.
+        ///
+        /// Repair: Give the broker's etcd user the role `root`, or start etcd with `--auto-compaction-retention=1h`.
         EtcdCompactionRefused => "etcd_compaction_refused",
         /// etcd does not show this broker its status.
+        ///
+        /// Repair: Give the broker's etcd user the role `root`, or upgrade etcd to 3.7.
         EtcdStatusRefused => "etcd_status_refused",
         /// The keys that check the tokens of OAUTHBEARER cannot be read again.
+        ///
+        /// Repair: Repair the provider, or correct `sasl.oauthbearer.jwks.endpoint.url`.
         TokenKeysNotRead => "token_keys_not_read",
         /// A certificate of this broker expires soon.
+        ///
+        /// Repair: [Renew the certificate](security.md#renewal-and-expiry).
         CertificateExpires => "certificate_expires",
         /// Certificate files have changed and cannot be used, so the old certificates stay.
+        ///
+        /// Repair: Correct the files before the broker restarts.
         CertificateNotReloaded => "certificate_not_reloaded",
         /// The passwords of `scram.initial.users` cannot be read again or written, so the old ones stay.
+        ///
+        /// Repair: Correct the file that the message names.
         PasswordsNotReloaded => "passwords_not_reloaded",
         /// The store works, but not all brokers have it, or a setting for it has no effect.
+        ///
+        /// Repair: Change the setting that the message names.
         RemoteStorageSetup => "remote_storage_setup",
         /// A topic is too large for the backup in the bucket, or has lost records that its backup has.
+        ///
+        /// Repair: [Make the topic fit, or restore it](tiered-storage.md#the-backup-of-a-topic-is-incomplete).
         RemoteBackupIncomplete => "remote_backup_incomplete",
         /// Records have waited long to be copied to the bucket.
+        ///
+        /// Repair: [Find what holds the copy back](tiered-storage.md#copying-is-behind).
         RemoteCopyBehind => "remote_copy_behind",
-        /// The manifests of tiered partitions are large.
+        /// Tiered partitions have 50,000 or more remote segments, whose list of 5 MB each new leader loads.
+        ///
+        /// Repair: Raise `segment.bytes` and `segment.ms`, or lower the retention.
         RemotePiecesMany => "remote_pieces_many",
         /// The cluster is the rehearsal of a restore, and does not change the bucket.
+        ///
+        /// Repair: Nothing is wrong. Remove the cluster when the [rehearsal](disaster-recovery.md#restore-from-the-bucket) is over.
         RemoteStorageReadOnly => "remote_storage_read_only",
         /// A TLS handshake of this broker with itself fails on the listener between brokers, but no other broker is known to suffer.
+        ///
+        /// Repair: [Correct the certificate or the trust store](security.md#renewal-and-expiry) before another broker joins.
         InterBrokerTls => "inter_broker_tls",
     }
 }

@@ -56,7 +56,7 @@ metrics! {
     TRAILING_BYTES_REQUESTS = counter ketcd_server_trailing_bytes_requests;
     /// Calls to the store of tiered storage
     REMOTE_REQUESTS = counter ketcd_remote_requests;
-    /// Calls to that store that failed or took too long
+    /// Calls to the store of tiered storage that failed or took too long
     REMOTE_ERRORS = counter ketcd_remote_errors;
     /// Bytes of record batches that were copied to the bucket (kafka.server:type=BrokerTopicMetrics,name=RemoteCopyBytesPerSec)
     REMOTE_COPIED_BYTES = counter ketcd_remote_copied_bytes;

@@ -256,7 +256,7 @@ fn own_process(scrape: &mut Scrape<'_>) {
         gauge process_threads each used(|usage| usage.threads);
         /// Memory maps in use; vm.max_map_count is the limit
         gauge ketcd_process_memory_maps each sample(handles.maps);
-        /// vm.max_map_count
+        /// Most memory maps that a process may have: vm.max_map_count
         gauge ketcd_process_memory_maps_max each sample(handles.maps_max);
         /// CPU time used, user and system
         counter process_cpu_seconds each usage.map(|usage| ([], (usage.user + usage.system).as_secs_f64()));

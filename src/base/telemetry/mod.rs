@@ -12,7 +12,7 @@
 mod counters;
 pub mod events;
 pub mod exposition;
-mod kafka_names;
+pub mod kafka_names;
 pub mod labels;
 pub mod line_limit;
 pub mod logging;

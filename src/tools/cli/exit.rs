@@ -8,23 +8,23 @@ use crate::admin::{Error, ErrorKind};
 
 pub use crate::admin::error::{Error as CliError, Outcome, check};
 
-/// The exit codes of all commands (those above 3 are from `sysexits.h`).
+/// The exit codes of all commands (those above 3 are from `sysexits.h`). The comments of the variants are a table in `docs/commands.md`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Exit {
-    /// Success.
+    /// The command has succeeded.
     Done = 0,
-    /// The command failed.
+    /// The command has failed, or `ketcd cluster health` has found a problem.
     Failure = 1,
     /// The command line is wrong.
     Usage = 2,
-    /// `ketcd apply --dry-run`: the cluster differs from the files.
+    /// `ketcd apply --dry-run` has found that the cluster differs from the files.
     Differs = 3,
     /// A broker or etcd is unreachable.
     Unreachable = 69,
-    /// A bug in ketcd.
+    /// ketcd has a bug.
     Internal = 70,
-    /// A temporary failure, try again later.
+    /// The failure is temporary: try again later.
     Temporary = 75,
     /// The configuration is wrong.
     Config = 78,

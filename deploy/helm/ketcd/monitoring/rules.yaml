@@ -18,6 +18,7 @@ spec:
           labels:
             severity: critical
           annotations:
+            runbook: docs/alerts.md#ketcdnobrokers
             summary: "No broker of {{ $labels.job }} reports metrics"
             description: "`kubectl describe` of the StatefulSet and of its pods shows why none runs."
         - alert: KetcdPartitionsOffline
@@ -26,6 +27,7 @@ spec:
           labels:
             severity: critical
           annotations:
+            runbook: docs/alerts.md#ketcdpartitionsoffline
             summary: "{{ $value }} partitions have no leader: they can be neither written nor read"
             description: "`ketcd cluster health` names them, `ketcd why TOPIC-PARTITION` says what it waits for."
         - alert: KetcdTooFewInSync
@@ -34,6 +36,7 @@ spec:
           labels:
             severity: critical
           annotations:
+            runbook: docs/alerts.md#ketcdtoofewinsync
             summary: "{{ $value }} partitions have fewer in-sync replicas than min.insync.replicas: writes with acks=all are refused"
         - alert: KetcdUnderReplicated
           expr: sum by (namespace, job) (ketcd_replication_under_replicated_partitions) > 0
@@ -41,6 +44,7 @@ spec:
           labels:
             severity: warning
           annotations:
+            runbook: docs/alerts.md#ketcdunderreplicated
             summary: "{{ $value }} partitions have replicas that are not in sync"
         - alert: KetcdNoController
           expr: sum by (namespace, job) (ketcd_controller_active) != 1
@@ -48,6 +52,7 @@ spec:
           labels:
             severity: critical
           annotations:
+            runbook: docs/alerts.md#ketcdnocontroller
             summary: "{{ $value }} brokers are the controller, there should be one"
         - alert: KetcdBrokerAway
           expr: max by (namespace, job) (ketcd_controller_fenced_brokers) > 0
@@ -55,6 +60,7 @@ spec:
           labels:
             severity: warning
           annotations:
+            runbook: docs/alerts.md#ketcdbrokeraway
             summary: "{{ $value }} brokers of the cluster are not registered"
             description: "Its replicas go to others after replica.replacement.delay.ms, or at once with `ketcd cluster drain ID --replicas`."
         - alert: KetcdNotScraped
@@ -63,20 +69,23 @@ spec:
           labels:
             severity: warning
           annotations:
+            runbook: docs/alerts.md#ketcdnotscraped
             summary: "The metrics of {{ $labels.pod }} cannot be read"
         - alert: KetcdWithoutEtcd
           expr: ketcd_metadata_outage_current_seconds > 30
           labels:
             severity: critical
           annotations:
+            runbook: docs/alerts.md#ketcdwithoutetcd
             summary: "etcd has not responded to {{ $labels.pod }} for {{ $value | humanizeDuration }}"
-            description: "Clients are served, but nobody can be elected and no topic can be changed."
+            description: "No leader can be elected and no topic changed. Writes with acks=0 or acks=1 to replicated partitions fail."
         - alert: KetcdEtcdMemberWeak
           expr: max by (namespace, job) (ketcd_problems{kind="etcd_members"}) > 0
           for: 5m
           labels:
             severity: warning
           annotations:
+            runbook: docs/alerts.md#ketcdetcdmemberweak
             summary: "Members of etcd are missing, learning or behind: it has fewer to lose"
             description: "`ketcd cluster health` names them."
         - alert: KetcdEtcdAlarm
@@ -84,6 +93,7 @@ spec:
           labels:
             severity: critical
           annotations:
+            runbook: docs/alerts.md#ketcdetcdalarm
             summary: "etcd has raised an alarm and takes no changes: {{ $labels.kind }}"
             description: "`ketcd cluster health` says what to do."
         - alert: KetcdRemoteStorageFails
@@ -92,6 +102,7 @@ spec:
           labels:
             severity: critical
           annotations:
+            runbook: docs/alerts.md#ketcdremotestoragefails
             summary: "The store of tiered topics fails: their older records cannot be read, and the disks fill up"
             description: "`ketcd cluster health` has the cause; `ketcd doctor` in a broker's pod tries the store."
         - alert: KetcdRemoteRecordsUnreadable
@@ -99,6 +110,7 @@ spec:
           labels:
             severity: critical
           annotations:
+            runbook: docs/alerts.md#ketcdremoterecordsunreadable
             summary: "Records of tiered topics are missing or damaged in the store"
             description: "`ketcd cluster health` names them. Check that no lifecycle rule of the bucket expires objects."
         - alert: KetcdRemoteCopyBehind
@@ -107,6 +119,7 @@ spec:
           labels:
             severity: warning
           annotations:
+            runbook: docs/alerts.md#ketcdremotecopybehind
             summary: "{{ $labels.pod }} is behind in copying records to the store, so they stay on its disk"
             description: "`ketcd cluster health` says how far."
         - alert: KetcdProblem
@@ -115,6 +128,7 @@ spec:
           labels:
             severity: warning
           annotations:
+            runbook: docs/alerts.md#ketcdproblem
             summary: "{{ $labels.pod }} has a problem that needs an operator: {{ $labels.kind }}"
             description: "`ketcd cluster health` says what is wrong and what to do."
         - alert: KetcdCertificateExpires
@@ -123,6 +137,7 @@ spec:
           labels:
             severity: warning
           annotations:
+            runbook: docs/alerts.md#ketcdcertificateexpires
             summary: "A certificate of {{ $labels.pod }} has {{ $value | humanize }} days left"
             description: "Renew it. `ketcd cluster health` names it, and says if a renewed one cannot be used."
         - alert: KetcdDiskNearlyFull
@@ -133,6 +148,7 @@ spec:
           labels:
             severity: warning
           annotations:
+            runbook: docs/alerts.md#ketcddisknearlyfull
             summary: "The disk of {{ $labels.pod }} has {{ $value | humanizePercentage }} left"
         - alert: KetcdMemoryMapsNearLimit
           expr: ketcd_process_memory_maps / ketcd_process_memory_maps_max > 0.7
@@ -140,6 +156,7 @@ spec:
           labels:
             severity: warning
           annotations:
+            runbook: docs/alerts.md#ketcdmemorymapsnearlimit
             summary: "{{ $labels.pod }} uses {{ $value | humanizePercentage }} of vm.max_map_count: raise it on the node"
         - alert: KetcdGroupFallsBehind
           expr: |
@@ -149,6 +166,7 @@ spec:
           labels:
             severity: warning
           annotations:
+            runbook: docs/alerts.md#ketcdgroupfallsbehind
             summary: "The group {{ $labels.group }} is {{ $value }} records behind on {{ $labels.topic }}, and more each minute"
         # With the metrics of kube-state-metrics, for the CronJob that is named after the brokers.
         - alert: KetcdBackupFails
@@ -160,6 +178,7 @@ spec:
           labels:
             severity: warning
           annotations:
+            runbook: docs/alerts.md#ketcdbackupfails
             summary: "The last backup of the metadata by {{ $labels.cronjob }} has failed or has not run"
             description: "`kubectl describe pod -l app.kubernetes.io/name=ketcd-backup` shows why."
         - alert: KetcdEtcdNearlyFull
@@ -168,5 +187,6 @@ spec:
           labels:
             severity: critical
           annotations:
+            runbook: docs/alerts.md#ketcdetcdnearlyfull
             summary: "{{ $labels.pod }} uses {{ $value | humanizePercentage }} of its quota: at 100 % it refuses writes"
-            description: "Compact and defragment it, as docs/kubernetes.md says."
+            description: "Compact and defragment it."

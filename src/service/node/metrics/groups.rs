@@ -36,15 +36,23 @@ fn report_coordinator(scrape: &mut Scrape<'_>, prefix: &str, coordinator: &dyn A
         scrape.counter(&format!("{prefix}_{what}"), &help, [([], value)]);
     };
     count("loads", format!("Partitions of {topic} that were loaded"), totals.loads as f64);
-    let help = format!("Time to load them ({name}-coordinator-metrics,name=partition-load-time-avg)");
+    let help = format!(
+        "Time spent loading partitions of {topic} ({name}-coordinator-metrics,name=partition-load-time-avg)"
+    );
     count("load_seconds", help, totals.load_ms as f64 / 1000.0);
-    count("loaded_records", "Records that were loaded".to_owned(), totals.records as f64);
-    count("unknown_records", "Records of an unknown kind".to_owned(), totals.unknown as f64);
-    count("broken_records", "Records and batches that could not be read".to_owned(), totals.broken as f64);
+    count("loaded_records", format!("Records of {topic} that were loaded"), totals.records as f64);
+    count("unknown_records", format!("Records of an unknown kind in {topic}"), totals.unknown as f64);
+    count(
+        "broken_records",
+        format!("Records and batches of {topic} that could not be read"),
+        totals.broken as f64,
+    );
     let help =
         format!("Partitions whose {name}s were loaded again after a failed append: 0 on a healthy disk");
     count("drops", help, totals.dropped as f64);
-    let help = format!("The longest load ({name}-coordinator-metrics,name=partition-load-time-max)");
+    let help = format!(
+        "The longest load of a partition of {topic} ({name}-coordinator-metrics,name=partition-load-time-max)"
+    );
     let longest = totals.load_ms_max as f64 / 1000.0;
     scrape.gauge(&format!("{prefix}_load_max_seconds"), &help, [([], longest)]);
 }

@@ -28,11 +28,11 @@ pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
         gauge ketcd_remote_uncopied_bytes each sums(|tier| tier.uncopied_bytes);
         /// Age of the oldest record that is not in the bucket yet, by its timestamp
         gauge ketcd_remote_oldest_uncopied_seconds each ages;
-        /// Time for which that record has waited on its leader, which remote.storage.copy.lag.max.ms limits
+        /// How long the oldest uncopied record has waited on its leader; remote.storage.copy.lag.max.ms is the limit
         gauge ketcd_remote_copy_lag_seconds each lags;
         /// Memory that downloaded records hold
         gauge ketcd_remote_cache_bytes = storage.cache_bytes();
-        /// The limit of that memory
+        /// Most memory that downloaded records may hold
         gauge ketcd_remote_cache_max_bytes = storage.cache_max_bytes;
     }
 }
