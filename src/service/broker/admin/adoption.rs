@@ -11,7 +11,7 @@ use crate::client::reports::StrayLog;
 use crate::log::Extent;
 use crate::metadata::image::{ClusterImage, ReplicaEntry};
 use crate::metadata::tiers::ENABLE;
-use crate::types::{BrokerId, LeaderEpoch, TopicId, TopicName};
+use crate::types::{BrokerId, LeaderEpoch, Offset, TopicId, TopicName};
 
 /// In the configuration of a CreateTopics request: the new topic gets this id and adopts the logs that brokers have of it. Not stored.
 pub const TOPIC_ID_CONFIG: &str = "ketcd.topic.id";
@@ -121,10 +121,30 @@ fn adopt(strays: &[&(BrokerId, StrayLog)], are_partial: bool) -> Result<Adoption
             missing.0
         )));
     }
+    replicate_empty_partitions(&mut copies);
+
     let newest = copies.values().flat_map(BTreeMap::values).map(|extent| extent.leader_epoch.get()).max();
     let assignment = copies.into_iter().map(|(partition, copies)| by_extent(partition, copies)).collect();
     let leader_epoch = LeaderEpoch(newest.unwrap_or(-1).saturating_add(1));
     Ok(Adoption { assignment, leader_epoch, configs: BTreeMap::new(), replaces_revision: 0 })
+}
+
+/// Gives each partition without records as many replicas as the others have. A broker may keep no log of such a partition.
+fn replicate_empty_partitions(copies: &mut BTreeMap<i32, BTreeMap<BrokerId, Extent>>) {
+    let most_replicated = copies.values().max_by_key(|copies| copies.len());
+    let brokers: Vec<BrokerId> = most_replicated.into_iter().flat_map(BTreeMap::keys).copied().collect();
+
+    for of_partition in copies.values_mut() {
+        let Some(empty) = of_partition.values().copied().min() else { continue };
+        if of_partition.values().any(|extent| extent.end > Offset::ZERO) {
+            continue;
+        }
+        for broker in &brokers {
+            if of_partition.len() < brokers.len() {
+                of_partition.entry(*broker).or_insert(empty);
+            }
+        }
+    }
 }
 
 /// Sorts the brokers, the most complete copy first. Brokers with equal copies alternate as leader from partition to partition.
@@ -143,7 +163,7 @@ fn by_extent(partition: i32, copies: BTreeMap<BrokerId, Extent>) -> Vec<BrokerId
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{BrokerEpoch, Offset};
+    use crate::types::BrokerEpoch;
 
     fn stray(broker: i32, partition: i32, epoch: i32, end: i64) -> (BrokerId, StrayLog) {
         let log = StrayLog {
@@ -183,6 +203,16 @@ mod tests {
         let strays: Vec<_> =
             (0..4).flat_map(|partition| [1, 2].map(|broker| stray(broker, partition, 0, 5))).collect();
         assert_eq!(assignment(&adopt(&all(&strays), false).unwrap()), [[1, 2], [2, 1], [1, 2], [2, 1]]);
+    }
+
+    #[test]
+    fn partition_without_records_gets_as_many_replicas_as_the_others() {
+        let mut strays = Vec::from([1, 2, 3].map(|broker| stray(broker, 0, 0, 10)));
+        strays.extend([stray(2, 1, -1, 0), stray(4, 2, -1, 0), stray(2, 3, 0, 7)]);
+
+        // The other brokers lack the records of the last partition, so they must not count as its replicas.
+        let expected = [vec![1, 2, 3], vec![2, 3, 1], vec![4, 1, 2], vec![2]];
+        assert_eq!(assignment(&adopt(&all(&strays), false).unwrap()), expected);
     }
 
     #[test]
