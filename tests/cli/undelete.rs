@@ -54,6 +54,14 @@ fn topic_comes_back_with_records_configuration_and_offsets_after_a_crash() {
 }
 
 #[test]
+fn topic_of_doctor_is_not_kept() {
+    let broker = Broker::start_dev(&[]);
+    ok(&broker, "config set delete.undo.ms=1h");
+    ok(&broker, "doctor");
+    assert_eq!(broker.run(&["topic", "list", "--deleted", "-o", "json"]).json(), json!([]));
+}
+
+#[test]
 fn topic_comes_back_beside_a_newer_one_with_the_offsets_of_groups_that_did_not_read_that() {
     let mut broker = with_deleted_topic();
     broker.run_with(&["topic", "produce", "orders"], "new\n").ok();

@@ -12,6 +12,7 @@ use super::client::{CLIENT_ID, address_of, addresses, by_leader};
 use super::perf::batch::Batch;
 use super::perf::setup;
 use super::terminal::input::Acks;
+use super::topic::delete::purge_deleted;
 use crate::cli::prelude::*;
 use crate::client::admin::configs::Resource;
 use crate::client::admin::topics::{self, new_topic};
@@ -307,11 +308,16 @@ async fn write_and_read(report: &mut Report, cluster: &mut Cluster, topic: Optio
         }
     }
     if topic.is_none()
-        && let Err(error) =
-            topics::delete(&mut cluster.first, std::slice::from_ref(&own), &[]).await.map_err(Error::from)
+        && let Err(error) = delete_permanently(cluster, &own).await
     {
         print_error(&error);
     }
+}
+
+/// Logs that are kept for an undelete would hold back the removal of a broker.
+async fn delete_permanently(cluster: &mut Cluster, topic: &str) -> Outcome {
+    let response = topics::delete(&mut cluster.first, &[topic.to_owned()], &[]).await?;
+    purge_deleted(cluster, &response).await
 }
 
 /// Writes a record with each broker that leads a partition. Returns the partitions with the offsets of the records.

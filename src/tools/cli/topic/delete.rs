@@ -132,7 +132,7 @@ async fn describe(cluster: &mut Cluster, names: &[String], ids: &[TopicId]) -> V
 }
 
 /// Makes the deletion of these topics final, where the cluster has kept them. Others have nothing left, and report the topics as unknown.
-async fn purge_deleted(cluster: &mut Cluster, response: &DeleteTopicsResponse) -> Outcome {
+pub(in crate::cli) async fn purge_deleted(cluster: &mut Cluster, response: &DeleteTopicsResponse) -> Outcome {
     let deleted = response.responses.iter().filter(|result| result.error_code == ErrorCode::None.code());
     let ids: Vec<TopicId> = deleted.filter_map(|result| TopicId::new(result.topic_id)).collect();
     if ids.is_empty() {
