@@ -19,6 +19,7 @@ use super::dispatch::endpoint::{RawApi, RequestContext, Versions, malformed};
 use super::dispatch::quotas;
 use super::dispatch::refused_batches::{Destination, RefusedBatches, SequencedBatch};
 use super::dispatch::reply::{CloseReason, Concurrency, Reply, Response};
+use super::dispatch::thread_budget::ThreadBudget;
 use super::dispatch::wire::{NONE, endpoint_of, is_internal, text};
 use super::errors;
 use super::transactions::known_abortable;
@@ -39,7 +40,7 @@ use crate::replication::{Acks, Appended, Partition, PartitionError};
 use crate::security::authorizer::Operation;
 use crate::telemetry::metrics::{self, Flow};
 use crate::types::quota::Quota;
-use crate::types::{BrokerId, MaybeFuture, Offset, TopicId};
+use crate::types::{BrokerId, Clock, MaybeFuture, Offset, TopicId};
 
 const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
 const FIRST_VERSION_THAT_ADDS_PARTITIONS: i16 = 12;
@@ -66,12 +67,13 @@ impl RawApi for ProduceRequest {
         let refused = error(&request, permissions.as_ref());
         let how = acknowledgement(&context, acks, request.timeout_ms);
         let transactional_id = request.transactional_id.as_ref().map(|id| id.as_str().into());
+        let mut budget = ThreadBudget::default();
         let mut topics: SmallVec<[TopicAppend; 1]> = request
             .topics
             .into_iter()
             .map(|topic| {
                 let refused = refused.clone().or_else(|| topic_error(&topic, permissions.as_ref()?));
-                append_topic(&context, topic, how, transactional_id.as_ref(), refused.as_ref())
+                append_topic(&context, topic, how, transactional_id.as_ref(), refused.as_ref(), &mut budget)
             })
             .collect();
         permissions.iter().for_each(|permissions| context.log_denied("Produce", permissions));
@@ -214,6 +216,7 @@ fn append_topic(
     acks: Acks,
     transactional_id: Option<&TransactionalId>,
     error: Option<&ApiError>,
+    budget: &mut ThreadBudget,
 ) -> TopicAppend {
     let topic = find_topic(&context.broker, context.version, &data).and_then(|topic| {
         // As in `ReplicaManager.appendRecords`, only the admin client may write to the topics of coordinators.
@@ -238,7 +241,8 @@ fn append_topic(
             }
             (None, Ok(topic)) => {
                 let begins_at = sequenced.and_then(|batch| refused_batches.comes_before(to, &batch));
-                let options = AppendOptions { begins_at, ..AppendOptions::default() };
+                let is_caller_busy = budget.is_used_up(Clock::cpu_time_of_thread);
+                let options = AppendOptions { begins_at, is_caller_busy, ..AppendOptions::default() };
                 append(context, topic, index, batch, transactional_id, (acks, options))
             }
         };

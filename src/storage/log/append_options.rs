@@ -38,4 +38,6 @@ pub struct AppendOptions {
     /// The transaction coordinator has confirmed that the partition belongs to the producer's transaction (rule T2). Needed for the first
     /// batch of a transaction.
     pub verified: Option<VerificationGuard>,
+    /// The calling thread has no time left, so a storage thread decompresses even a small batch.
+    pub is_caller_busy: bool,
 }

@@ -9,5 +9,6 @@ pub mod refused_batches;
 mod relay;
 pub mod reply;
 pub mod service;
+pub(super) mod thread_budget;
 pub(super) mod wire;
 pub(super) mod wire_groups;

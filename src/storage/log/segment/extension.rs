@@ -8,9 +8,6 @@ use super::Segment;
 
 /// The smallest extension, in bytes: an idle partition gets no more.
 const STEP_MIN: u32 = 16 << 10;
-/// From this position on, a segment gets at least the larger step. Each extension wakes a thread and writes to the file system's journal.
-const IN_USE_BYTES: u32 = 4 << 10;
-const STEP_IN_USE_MIN: u32 = 64 << 10;
 /// The largest extension, in bytes.
 const STEP_MAX: u32 = 32 << 20;
 
@@ -96,5 +93,18 @@ impl Segment {
 
 /// The step of an extension: the current size of the segment, so that busy partitions use large steps and idle ones small steps.
 pub(in crate::log) fn step(position: u32) -> u32 {
-    if position < IN_USE_BYTES { STEP_MIN } else { position.clamp(STEP_IN_USE_MIN, STEP_MAX) }
+    position.clamp(STEP_MIN, STEP_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// On a disk that is short of space the steps are reserved, for each of thousands of replicas.
+    #[test]
+    fn step_of_a_small_segment_is_not_larger_than_its_records_or_the_smallest_step() {
+        for position in [0, 5_000, 12_000, 40_000, 1 << 20] {
+            assert!(step(position) <= position.max(16 << 10), "{position}");
+        }
+    }
 }

@@ -71,7 +71,7 @@ impl Log {
         let config = self.config_ref();
         let now = log_dir.clock.latest_ms();
         let origin = options.origin;
-        let quick = if validate::is_heavy(&header, &config) {
+        let quick = if validate::is_heavy(&header, &config, options.is_caller_busy) {
             None
         } else {
             let plain_bytes_max = validate::plain_bytes_max(&config).min(validate::QUICK_PLAIN_BYTES_MAX);

@@ -69,10 +69,10 @@ pub(super) fn read_header(batch: &ProducedBatch) -> Result<BatchHeader, AppendEr
     }
 }
 
-/// Whether a storage thread should check the batch: it must be recompressed, or it is compressed and large.
-pub(super) fn is_heavy(header: &BatchHeader, config: &TopicConfig) -> bool {
+/// Whether a storage thread should check the batch: it must be recompressed, or it is compressed and too large for its caller.
+pub(super) fn is_heavy(header: &BatchHeader, config: &TopicConfig, is_caller_busy: bool) -> bool {
     let Some(codec) = header.codec() else { return false };
-    let is_large = header.size_bytes() > QUICK_BYTES_MAX;
+    let is_large = is_caller_busy || header.size_bytes() > QUICK_BYTES_MAX;
     target_codec(header, codec, config) != codec
         || (codec != Codec::None && is_large && checks_records(header, codec, config))
 }

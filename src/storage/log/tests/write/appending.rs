@@ -85,6 +85,27 @@ fn append_uses_a_storage_thread_while_the_file_is_extended_or_writes_are_delayed
 }
 
 #[test]
+fn busy_caller_leaves_only_compressed_batches_to_a_storage_thread() {
+    let fixture = Fixture::new();
+    let log = fixture.log(config());
+    append_ok(&log, batch(NOW, &[b"first"]));
+    let runs_on_this_thread = |codec, is_caller_busy| {
+        wait_for_writer(&log);
+        let batch = build(BatchBuilder::new().codec(codec, None), NOW, &[b"value"]);
+        let step =
+            log.append(batch, LeaderEpoch(0), AppendOptions { is_caller_busy, ..AppendOptions::default() });
+        let is_ready = matches!(step, MaybeFuture::Ready(_));
+        step.wait_blocking().unwrap();
+        is_ready
+    };
+
+    assert!(runs_on_this_thread(Codec::Zstd, false));
+    assert!(runs_on_this_thread(Codec::None, true));
+    assert!(!runs_on_this_thread(Codec::Zstd, true));
+    assert_eq!(values(&log).len(), 4);
+}
+
+#[test]
 fn appends_keep_their_order_if_some_run_on_a_storage_thread() {
     let fixture = Fixture::new();
     let log = fixture.log(TopicConfig { segment_bytes: 20_000, ..config() });
