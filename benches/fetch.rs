@@ -26,7 +26,8 @@ fn reads(criterion: &mut Criterion) {
     for max_bytes in [16 << 10, 1 << 20] {
         let options = ReadOptions { max_bytes, min_one_batch: true, end, cursor: None };
         group.bench_function(format!("{} KiB by cursor", max_bytes >> 10), |bencher| {
-            let (mut from, mut cursor) = (0, None);
+            let mut from = 0;
+            let mut cursor = None;
             bencher.iter(|| {
                 let options = ReadOptions { cursor, ..options };
                 let read = log.read(Offset::new(from).unwrap(), options).wait_blocking().unwrap();

@@ -30,7 +30,8 @@ async fn produce(peer: &mut BrokerConn, topic: &str, partitions: std::ops::Range
 
 /// Time from exec to the first acknowledged produce, with a new data directory (including topic creation), and with one that has the topic.
 async fn starts(clock: &Clock) -> [Measurement; 2] {
-    let (mut fresh, mut again) = (Vec::new(), Vec::new());
+    let mut fresh = Vec::new();
+    let mut again = Vec::new();
     for _ in 0..RUNS {
         let data = tempfile::tempdir().unwrap();
         let begun = clock.elapsed();
@@ -54,7 +55,8 @@ async fn starts(clock: &Clock) -> [Measurement; 2] {
 
 /// Creates a topic of 1,000 partitions: time until one partition accepts a record, and until each has accepted one.
 async fn thousand(clock: &Clock) -> [Measurement; 2] {
-    let (mut producible, mut produced) = (Vec::new(), Vec::new());
+    let mut producible = Vec::new();
+    let mut produced = Vec::new();
     for _ in 0..RUNS {
         let data = tempfile::tempdir().unwrap();
         let mut broker = start_broker(data.path(), &[]);
@@ -75,7 +77,9 @@ async fn thousand(clock: &Clock) -> [Measurement; 2] {
 
 /// 4,000 partitions with one record each: the time of a clean start, and the memory of an idle partition.
 async fn four_thousand(clock: &Clock) -> [Measurement; 3] {
-    let (mut start, mut unused, mut used) = (Vec::new(), Vec::new(), Vec::new());
+    let mut start = Vec::new();
+    let mut unused = Vec::new();
+    let mut used = Vec::new();
     let data = tempfile::tempdir().unwrap();
     let mut broker = start_broker(data.path(), &[]);
     let mut peer = broker.peer().await;

@@ -115,7 +115,8 @@ async fn load() -> Measurement {
     }
     writers.join_all().await;
     broker.stop();
-    let (clock, mut runs) = (Clock::system(), Vec::new());
+    let clock = Clock::system();
+    let mut runs = Vec::new();
     for _ in 0..RUNS {
         let mut broker = start();
         let mut peer = broker.peer().await;

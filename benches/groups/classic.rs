@@ -66,7 +66,8 @@ pub async fn lone(clock: &Clock) -> f64 {
 
 /// Waits until `members` have reported the newest generation.
 async fn until_synced(settled: &mut mpsc::Receiver<i32>, members: usize) {
-    let (mut newest, mut count) = (-1, 0);
+    let mut newest = -1;
+    let mut count = 0;
     while count < members {
         let generation = settled.recv().await.expect("members live");
         if generation > newest {

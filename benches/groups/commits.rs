@@ -37,7 +37,8 @@ pub async fn rate(broker: &Broker, clock: &Clock, runs: usize) -> Rates {
         let mut tasks = Vec::new();
         for place in 0..CONNECTIONS {
             let mut peer = broker.peer().await;
-            let (count, stop) = (Arc::clone(&count), Arc::clone(&stop));
+            let count = Arc::clone(&count);
+            let stop = Arc::clone(&stop);
             tasks.push(tokio::spawn(async move {
                 let name = format!("commits-{place}");
                 let mut offset = 0;
@@ -48,7 +49,8 @@ pub async fn rate(broker: &Broker, clock: &Clock, runs: usize) -> Rates {
                 }
             }));
         }
-        let (begun, cpu_before) = (clock.elapsed(), broker.cpu_time().as_secs_f64());
+        let begun = clock.elapsed();
+        let cpu_before = broker.cpu_time().as_secs_f64();
         let before = count.load(Ordering::Relaxed);
         tokio::time::sleep(RUN_TIME).await;
         let committed = (count.load(Ordering::Relaxed) - before) as f64;

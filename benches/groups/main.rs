@@ -33,7 +33,8 @@ fn main() {
         let mut broker = start_broker(data.path(), &[]);
         harness::measure::create(&mut broker.peer().await, wire::TOPIC, PARTITIONS).await;
         wire::find_coordinator(&mut broker.peer().await).await;
-        let (mut start, mut leave) = (Vec::new(), Vec::new());
+        let mut start = Vec::new();
+        let mut leave = Vec::new();
         for run in 0..RUNS {
             let marks = classic::start_and_leave(&broker, &clock, &format!("classic-{run}")).await;
             start.push(marks.start_ms);
@@ -43,7 +44,8 @@ fn main() {
             .print();
         Measurement { name: "classic, 100 members: one leaves, all synced again", unit: "ms", runs: leave }
             .print();
-        let (mut start, mut leave) = (Vec::new(), Vec::new());
+        let mut start = Vec::new();
+        let mut leave = Vec::new();
         for run in 0..RUNS {
             let marks = consumer::start_and_leave(&broker, &clock, &format!("consumer-{run}")).await;
             start.push(marks.start_ms);

@@ -48,7 +48,8 @@ pub fn bytes_from_disks() -> u64 {
 
 /// CPU time of everything but the clients while `work` runs, including the time to write its data to the disk of `data`.
 pub fn of_others<T>(data: &Path, work: impl FnOnce() -> T) -> (T, f64) {
-    let (machine_before, clients_before) = (machine(), clients());
+    let machine_before = machine();
+    let clients_before = clients();
     let result = work();
     write_back(data);
     (result, machine() - machine_before - (clients() - clients_before))

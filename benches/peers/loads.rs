@@ -341,7 +341,8 @@ impl Client {
                 let summary = output.lines().rfind(|line| line.matches(',').count() >= 9).expect("a summary");
                 let fields: Vec<&str> = summary.split(", ").collect();
                 let number = |index: usize| fields[index].parse::<f64>().expect("a number");
-                let (megabytes, fetch_ms) = (number(2) * 1.048_576, number(7));
+                let megabytes = number(2) * 1.048_576;
+                let fetch_ms = number(7);
                 Done { gigabytes: megabytes / 1000.0, seconds: fetch_ms / 1000.0, report: Value::Null }
             }
         }

@@ -188,7 +188,8 @@ impl Tls {
     /// Writes the files to `folder`.
     fn write(folder: &Path) -> Self {
         let identity = Authority::new(folder, "ca").identity("broker");
-        let (authority, client_file) = (folder.join("ca.pem"), folder.join("client.properties"));
+        let authority = folder.join("ca.pem");
+        let client_file = folder.join("client.properties");
         let trusted = format!("ssl.truststore.location={}", authority.display());
         std::fs::write(&client_file, format!("security.protocol=SSL\nssl.truststore.type=PEM\n{trusted}\n"))
             .expect("a file");

@@ -96,7 +96,9 @@ impl Queue {
 
     /// The number of records that were accepted, and the time of each fetch.
     async fn work(self, member: &mut ShareMember, until: Instant) -> (i64, Vec<Duration>) {
-        let (mut records, mut times, mut got) = (0, Vec::new(), Vec::new());
+        let mut records = 0;
+        let mut times = Vec::new();
+        let mut got = Vec::new();
         let records_max = self.topic_records() * 9 / 10 / i64::try_from(self.members).expect("a few");
         while Instant::now() < until && records < records_max {
             let mut request =

@@ -21,7 +21,8 @@ pub async fn measure(options: &Options, table: &mut Table) {
         .fill(3 * MIB)
         .await;
     pause(END_OF_ROUNDS).await;
-    let (before, period) = (bucket.calls().len(), options.seconds(15));
+    let before = bucket.calls().len();
+    let period = options.seconds(15);
     pause(period).await;
     let (of_partitions, others): (Vec<_>, Vec<_>) =
         bucket.calls().into_iter().skip(before).partition(|call| call.name.starts_with("topics"));

@@ -56,7 +56,8 @@ pub async fn measure(options: &Options, table: &mut Table) {
 
 /// The most bytes of the broker's memory and of its cache, until `is_done`.
 fn peaks(subject: Subject, broker: &Broker, is_done: impl Fn() -> bool) -> [f64; 2] {
-    let (mut memory, mut cache) = (0, 0.0);
+    let mut memory = 0;
+    let mut cache = 0.0;
     while !is_done() {
         std::thread::sleep(SAMPLE_INTERVAL);
         memory = broker.memory_bytes("RssAnon").max(memory);
@@ -75,7 +76,8 @@ async fn read(address: String, ends: Vec<i64>) -> (f64, Duration) {
         .zip(ends)
         .map(|(partition, end)| Unread { partition, next: 0, end, waits_since: begun })
         .collect();
-    let (mut bytes, mut longest_wait) = (0, Duration::ZERO);
+    let mut bytes = 0;
+    let mut longest_wait = Duration::ZERO;
     while let Some(first) = unread.first() {
         assert!(first.waits_since.elapsed() < TIMEOUT, "partition {} makes no progress", first.partition);
         let partitions = unread.iter().map(|one| fetch_partition(one.partition, one.next)).collect();

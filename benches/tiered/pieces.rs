@@ -24,8 +24,10 @@ const SEGMENTS_MAX: i64 = 200;
 const ROUND_INTERVAL: Duration = Duration::from_millis(10);
 
 pub async fn measure(options: &Options, table: &mut Table) {
-    let (subject, few) = (Subject::KetcdFolder, options.scaled(1000).cast_signed());
-    let (of_few, of_many) = (costs(few, few / 10).await, costs(10 * few, few / 10).await);
+    let subject = Subject::KetcdFolder;
+    let few = options.scaled(1000).cast_signed();
+    let of_few = costs(few, few / 10).await;
+    let of_many = costs(10 * few, few / 10).await;
     for (index, what) in ["a round", "a lookup by time", "a fetch"].into_iter().enumerate() {
         table.add(subject, &format!("{what} with {few} pieces, CPU-us"), of_few[index]);
         table.add(subject, &format!("{what} with {} pieces, CPU-us", 10 * few), of_many[index]);

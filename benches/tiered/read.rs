@@ -59,10 +59,12 @@ fn consume(subject: Subject, setup: &Setup, topic: &Topic, records: i64) -> f64 
 
 /// Reads all pieces and drops their bytes. Returns MB/s.
 async fn read_ranges(bucket: &Bucket) -> f64 {
-    let (client, mut reads) = (bucket.client(), Vec::new());
+    let client = bucket.client();
+    let mut reads = Vec::new();
     for (name, size) in bucket.sizes("topics").into_iter().filter(|(name, _)| name.ends_with(".log")) {
         for start in (0..size).step_by(RANGE_BYTES as usize) {
-            let (client, path) = (client.clone(), bucket.path(&name));
+            let client = client.clone();
+            let path = bucket.path(&name);
             let range = Some((start..size.min(start + RANGE_BYTES)).into());
             reads.push(async move {
                 let body = client.get_opts(&path, GetOptions { range, ..GetOptions::default() }).await?;

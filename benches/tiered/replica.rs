@@ -15,7 +15,8 @@ use crate::{MIB, Options};
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 pub async fn measure(options: &Options, table: &mut Table) {
-    let (bytes, local) = (options.scaled(10_000_000_000), options.scaled(256_000_000));
+    let bytes = options.scaled(10_000_000_000);
+    let local = options.scaled(256_000_000);
     let tiered = Shape { local_bytes: Some(local), ..Shape::tiered(options.segment_bytes(64 * MIB)) };
     let plain = Shape { is_tiered: false, local_bytes: None, ..tiered };
     let title = format!("new replica of {} GB", bytes as f64 / 1e9);

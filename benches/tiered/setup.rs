@@ -115,7 +115,8 @@ impl Setup {
 
     /// The CPU seconds of [`Setup::broker`]. The steps of `/proc` are too coarse for single requests.
     pub fn cpu_seconds(&self) -> f64 {
-        let (mut clock, mut time) = (0, libc::timespec { tv_sec: 0, tv_nsec: 0 });
+        let mut clock = 0;
+        let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
         let pid = self.broker().pid().cast_signed();
         // SAFETY: each call only writes to the variable that it is given.
         let is_read = unsafe {

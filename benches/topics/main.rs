@@ -54,7 +54,8 @@ fn cpu_since(cluster: &Cluster, before: &[Duration]) -> Duration {
 
 /// Waits until all topics have a leader, and this many replicas in sync.
 async fn until_in_sync(cluster: &Cluster, replicas: usize) {
-    let (mut peer, begun) = (cluster.brokers[&1].peer().await, Instant::now());
+    let mut peer = cluster.brokers[&1].peer().await;
+    let begun = Instant::now();
     let is_done = |topic: &MetadataResponseTopic| {
         topic.partitions.iter().all(|one| one.leader_id.0 > 0 && one.isr_nodes.len() == replicas)
     };
@@ -87,13 +88,15 @@ async fn create_one_by_one(cluster: &Cluster, column: &mut Column) {
     ];
     let mut times = Vec::new();
     for number in 0..SINGLE_CREATIONS {
-        let (topic, begun) = (name(format!("tenant_used_{number}")), Instant::now());
+        let topic = name(format!("tenant_used_{number}"));
+        let begun = Instant::now();
         create(&mut peers[0], [topic.clone()]).await;
         produce(&mut peers, &topic).await;
         times.push(begun.elapsed());
     }
     times.sort();
-    let (median, longest) = (times[times.len() / 2], times[times.len() - 1]);
+    let median = times[times.len() / 2];
+    let longest = times[times.len() - 1];
     column
         .add("create one, until acks=all: median, longest", format!("{}, {}", shown(median), shown(longest)));
     let before = cpu(cluster);
@@ -157,7 +160,9 @@ async fn kill(cluster: &mut Cluster, column: &mut Column) {
     let mut waiting: Vec<_> = led.iter().step_by(led.len().div_ceil(SAMPLE)).chain(ends).cloned().collect();
     waiting.sort();
     waiting.dedup();
-    let (asked, begun, mut first) = (waiting.len(), Instant::now(), None);
+    let asked = waiting.len();
+    let begun = Instant::now();
+    let mut first = None;
     // The time until the process has ended is a part of the result.
     cluster.at(3).signal(Signal::KILL);
     let last = loop {
@@ -193,7 +198,8 @@ async fn restart(cluster: &mut Cluster, column: &mut Column) {
 
 async fn delete_some(cluster: &Cluster, column: &mut Column) {
     let names = (0..BATCH).map(|number| name(format!("tenant_{number}")));
-    let (mut peer, begun) = (cluster.brokers[&1].peer().await, Instant::now());
+    let mut peer = cluster.brokers[&1].peer().await;
+    let begun = Instant::now();
     delete(&mut peer, names).await;
     column.add("delete 1,000 in a request", shown(begun.elapsed()));
 }

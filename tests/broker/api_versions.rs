@@ -94,7 +94,8 @@ async fn client_that_means_another_cluster_or_broker_must_bootstrap_again() {
         (Some(cluster.as_str()), -1, ErrorCode::InvalidRequest),
         (None, 0, ErrorCode::InvalidRequest),
     ] {
-        let (software_name, software_version) = ("tests".into(), "1".into());
+        let software_name = "tests".into();
+        let software_version = "1".into();
         let request =
             ApiVersions { software_name, software_version, cluster_id: cluster_id.map(Into::into), node_id };
         assert_eq!(peer.call_at(&request, 5).await.unwrap().error, expected, "{request:?}");

@@ -108,7 +108,8 @@ fn folder_of(broker: &OwnBroker, topic: &str) -> PathBuf {
 #[tokio::test]
 async fn leader_that_cannot_create_its_next_segment_hands_over_until_it_can() {
     let trio = ThreeBrokers::start_with(&[SMALL_SEGMENTS]).await;
-    let (mut peer, mut failing) = (trio.peer(0).await, trio.peer(1).await);
+    let mut peer = trio.peer(0).await;
+    let mut failing = trio.peer(1).await;
     let (name, _) = create(&mut peer, &[&[1, 0, 2]]).await;
     let (other, _) = create(&mut peer, &[&[1, 0, 2]]).await;
     in_sync(&mut peer, &name, 3).await;
@@ -133,7 +134,8 @@ async fn leader_that_cannot_create_its_next_segment_hands_over_until_it_can() {
 #[tokio::test]
 async fn leader_whose_folder_was_removed_hands_over_and_copies_its_log_again() {
     let trio = ThreeBrokers::start().await;
-    let (mut peer, mut failing) = (trio.peer(0).await, trio.peer(1).await);
+    let mut peer = trio.peer(0).await;
+    let mut failing = trio.peer(1).await;
     let (name, _) = create(&mut peer, &[&[1, 0, 2]]).await;
     in_sync(&mut peer, &name, 3).await;
     is_served(&mut failing, &name, 0).await;
@@ -177,7 +179,8 @@ async fn only_replica_that_cannot_be_written_is_read_applies_retention_and_is_a_
     let broker =
         OwnBroker::start(data.path(), &[SMALL_SEGMENTS, "log.retention.check.interval.ms=100"]).await;
     let mut peer = connect(&broker.address).await;
-    let (name, large) = (topic(&mut peer, "unwritable").await.name, "x".repeat(600_000));
+    let name = topic(&mut peer, "unwritable").await.name;
+    let large = "x".repeat(600_000);
     for _ in 0..2 {
         produce_values(&mut peer, &name, 0, &[&large]).await;
     }

@@ -147,7 +147,8 @@ async fn session_reads_across_segments() {
     for n in 0..40 {
         produce_values(&mut peer, &topic.name, 0, &[&format!("{n} {long}")]).await;
     }
-    let (mut next, mut id) = (0, 0);
+    let mut next = 0;
+    let mut id = 0;
     for epoch in 0..200 {
         let partition = fetch_partition(0, next).with_partition_max_bytes(250_000);
         let response = peer.call_at(&in_session(&topic.name, vec![partition], id, epoch), 12).await.unwrap();

@@ -66,7 +66,8 @@ async fn replicated(trio: &ThreeBrokers) -> String {
 async fn consumer_is_redirected_to_the_replica_in_its_rack() {
     let trio = ThreeBrokers::start_with(&ZONES).await;
     let topic = replicated(&trio).await;
-    let (mut leader, mut follower) = (trio.peer(0).await, trio.peer(2).await);
+    let mut leader = trio.peer(0).await;
+    let mut follower = trio.peer(2).await;
     for version in WITH_RACKS {
         let sent = read_in(&mut leader, version, &topic, "zone-2", 0, -1).await;
         assert_eq!((sent.error_code, sent.preferred_read_replica.0), (0, 2), "v{version}");
@@ -110,7 +111,8 @@ async fn fetch_waiting_at_follower_returns_when_a_record_is_committed() {
 async fn follower_returns_errors_for_offsets_and_epochs_it_does_not_have() {
     let mut trio = ThreeBrokers::start_with(&ZONES).await;
     let topic = replicated(&trio).await;
-    let (mut leader, mut follower) = (trio.peer(0).await, trio.peer(1).await);
+    let mut leader = trio.peer(0).await;
+    let mut follower = trio.peer(1).await;
     let at_the_end = read(&mut follower, &topic, "zone-1", 3).await;
     assert_eq!((at_the_end.error_code, at_the_end.high_watermark), (0, 3));
     let beyond = read(&mut follower, &topic, "zone-1", 4).await;

@@ -107,7 +107,8 @@ async fn second_member_starts_new_generation_with_assignments_for_both() {
     assert_eq!((joined.error_code, joined.generation_id, joined.members.len()), (0, 2, 2));
     assert_eq!((seconds.error_code, seconds.generation_id, seconds.members.len()), (0, 2, 0));
     assert_eq!((&joined.leader, &seconds.leader), (&first.member, &first.member));
-    let (a, b) = (first.member.clone(), second.member.clone());
+    let a = first.member.clone();
+    let b = second.member.clone();
     let waiting = tokio::spawn(async move {
         let synced = second.sync(&[]).await;
         (second, synced)
@@ -245,7 +246,8 @@ async fn invalid_group_requests_are_refused() {
 async fn groups_are_filtered_by_state_and_type_case_insensitively() {
     let mut peer = ready().await;
     let topic = topic(&mut peer, "listed").await.name;
-    let (stable, empty) = (fresh_name("listed-stable"), fresh_name("listed-empty"));
+    let stable = fresh_name("listed-stable");
+    let empty = fresh_name("listed-empty");
     let mut member = ClassicMember::new(shared(), &stable, 9).await;
     member.lead_alone("all").await;
     assert_eq!(commit(&mut peer, &empty, &topic, 0, 1).await, 0);
@@ -284,7 +286,8 @@ async fn group_is_described_with_members() {
             .with_groups(vec![GroupId(text(&group)), GroupId(text("not-there"))])
             .with_include_authorized_operations(version >= 3);
         let response = peer.call_at(&request, version).await.unwrap();
-        let (described, missing) = (&response.groups[0], &response.groups[1]);
+        let described = &response.groups[0];
+        let missing = &response.groups[1];
         assert_eq!(
             (described.error_code, described.group_id.as_str(), described.group_state.as_str()),
             (0, &*group, "Stable")
@@ -346,7 +349,8 @@ async fn group_and_offsets_survive_broker_restart() {
     for offset in 1..=100 {
         assert_eq!(member.commit(&topic, 0, offset).await, 0);
     }
-    let (id, generation) = (member.member.clone(), member.generation);
+    let id = member.member.clone();
+    let generation = member.generation;
     broker.stop().await;
 
     let broker = OwnBroker::start(data.path(), &[]).await;

@@ -126,7 +126,8 @@ async fn fetch_by_id(
 async fn commit_for_a_deleted_topic_does_not_count_for_its_successor() {
     let mut peer = ready().await;
     let old = topic(&mut peer, "successor").await;
-    let (group, old_id) = (fresh_name("successor"), TopicId::new(old.id).unwrap());
+    let group = fresh_name("successor");
+    let old_id = TopicId::new(old.id).unwrap();
     assert_eq!(commit_by_id(&mut peer, &group, old_id, 7).await, ErrorCode::None);
     assert_eq!(committed(&mut peer, &group, &old.name, 0).await, 7);
     let found = vec![(old_id, 7, ErrorCode::None)];
@@ -206,7 +207,8 @@ async fn null_topics_return_all_committed_offsets_of_several_groups() {
     let mut peer = ready().await;
     let first = topic_with(&mut peer, "all-a", 2, &[]).await.name;
     let second = topic(&mut peer, "all-b").await.name;
-    let (group, other) = (fresh_name("all"), fresh_name("all-other"));
+    let group = fresh_name("all");
+    let other = fresh_name("all-other");
     for (topic, partition, offset) in [(&first, 0, 1), (&first, 1, 2), (&second, 0, 3)] {
         assert_eq!(commit(&mut peer, &group, topic, partition, offset).await, 0);
     }

@@ -100,7 +100,8 @@ impl Provider {
 }
 
 async fn serve(stream: impl AsyncRead + AsyncWrite + Unpin, state: &Mutex<State>) -> std::io::Result<()> {
-    let (mut stream, mut head) = (BufReader::new(stream), String::new());
+    let mut stream = BufReader::new(stream);
+    let mut head = String::new();
     while stream.read_line(&mut head).await? > "\r\n".len() {}
     let body_bytes = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
     (&mut stream).take(body_bytes.unwrap_or(0)).read_to_string(&mut head).await?;
@@ -111,12 +112,14 @@ async fn serve(stream: impl AsyncRead + AsyncWrite + Unpin, state: &Mutex<State>
 }
 
 async fn start(settings: &[String]) -> (OwnBroker, TempDir) {
-    let (data, settings) = (harness::directory(), Vec::from_iter(settings.iter().map(String::as_str)));
+    let data = harness::directory();
+    let settings = Vec::from_iter(settings.iter().map(String::as_str));
     (OwnBroker::start(data.path(), &settings).await, data)
 }
 
 async fn error_of_start(settings: &[String]) -> String {
-    let (data, settings) = (harness::directory(), Vec::from_iter(settings.iter().map(String::as_str)));
+    let data = harness::directory();
+    let settings = Vec::from_iter(settings.iter().map(String::as_str));
     let started = Node::start(fixture::config(data.path(), &settings), axum::Router::new()).await;
     format!("{:#}", started.err().expect("the start fails"))
 }
@@ -133,7 +136,8 @@ async fn log_in(broker: &OwnBroker, signer: &Signer, key_id: &str) -> Result<Bro
 
 #[tokio::test]
 async fn first_token_of_a_new_key_is_accepted_and_the_withdrawn_key_is_not() {
-    let (old, new) = (Signer::generate(), Signer::generate());
+    let old = Signer::generate();
+    let new = Signer::generate();
     for new_id in ["new", "old"] {
         let provider = Provider::start(old.key("old"), None).await;
         let (broker, _data) = start(&provider.settings("/keys")).await;
@@ -213,7 +217,8 @@ async fn start_without_keys_fails_with_the_url_and_the_cause() {
 
 #[tokio::test]
 async fn only_the_authority_among_the_options_of_the_login_module_is_trusted() {
-    let (folder, signer) = (harness::directory(), Signer::generate());
+    let folder = harness::directory();
+    let signer = Signer::generate();
     let identity = Authority::new(folder.path(), "ca").identity("provider");
     Authority::new(folder.path(), "other");
     let provider = Provider::start(signer.key("1"), Some(&identity)).await;

@@ -309,7 +309,8 @@ async fn producers_of_a_deleted_topic_get_an_error() {
     let mut producers = tokio::task::JoinSet::new();
     let (going, mut started) = tokio::sync::mpsc::unbounded_channel();
     for partition in 0..4 {
-        let (name, going) = (topic.name.clone(), going.clone());
+        let name = topic.name.clone();
+        let going = going.clone();
         producers.spawn(async move {
             let mut peer = peer().await;
             loop {

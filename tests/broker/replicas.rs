@@ -78,7 +78,8 @@ impl ThreeBrokers {
     }
 
     async fn run(&mut self, id: usize) {
-        let (node, endpoints) = (format!("node.id={id}"), format!("etcd.endpoints={}", self.etcd));
+        let node = format!("node.id={id}");
+        let endpoints = format!("etcd.endpoints={}", self.etcd);
         let own: Vec<String> = self.keys.iter().map(|key| key.replace("{id}", &id.to_string())).collect();
         let mut keys: Vec<&str> = own.iter().map(String::as_str).collect();
         keys.push(&node);
@@ -129,7 +130,8 @@ async fn clients_are_referred_to_the_leader_by_brokers_without_a_replica() {
     let trio = ThreeBrokers::start().await;
     let (topic, code) = create(&mut trio.peer(0).await, &[&[0, 1]]).await;
     assert_eq!(code, 0);
-    let (no, unknown) = (NOT_LEADER_OR_FOLLOWER, UNKNOWN_TOPIC_OR_PARTITION);
+    let no = NOT_LEADER_OR_FOLLOWER;
+    let unknown = UNKNOWN_TOPIC_OR_PARTITION;
     // Followers know the producers too.
     for (id, codes) in [(0, [0, 0, 0]), (1, [no, no, 0]), (2, [no, no, no])] {
         let mut peer = trio.peer(id).await;
@@ -256,7 +258,9 @@ async fn replicas_are_spread_over_brokers_and_invalid_placements_are_refused() {
 #[tokio::test]
 async fn reassignment_moves_records_leadership_and_log() {
     let trio = ThreeBrokers::start().await;
-    let (mut first, mut second, mut third) = (trio.peer(0).await, trio.peer(1).await, trio.peer(2).await);
+    let mut first = trio.peer(0).await;
+    let mut second = trio.peer(1).await;
+    let mut third = trio.peer(2).await;
     let (name, code) = create(&mut first, &[&[0]]).await;
     assert_eq!(code, 0);
     produce_values(&mut first, &name, 0, &["a", "b"]).await;

@@ -239,7 +239,8 @@ async fn follower_session_repeats_new_records_until_the_follower_confirms_them()
     .await;
     let asked = MetadataRequestTopic::default().with_name(Some(named(&topic)));
     let request = MetadataRequest::default().with_topics(Some(vec![asked]));
-    let (mut peer, mut producer) = (connect(&two.first.address).await, connect(&two.first.address).await);
+    let mut peer = connect(&two.first.address).await;
+    let mut producer = connect(&two.first.address).await;
     let id = peer.call_at(&request, 12).await.unwrap().topics[0].topic_id;
     // Sends the fetches of broker 1, which is stopped.
     let ask = |partitions: Vec<FetchPartition>, session: i32, epoch: i32, wait: i32| {

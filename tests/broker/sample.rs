@@ -395,7 +395,8 @@ impl RequestBuilder<'_> {
     }
 
     fn offset_fetch(&self) -> OffsetFetchRequest {
-        let (group, require_stable) = (Arc::<str>::from(self.name()), self.version >= 7);
+        let group = Arc::<str>::from(self.name());
+        let require_stable = self.version >= 7;
         let topic = OffsetFetchTopic { name: self.name().into(), id: self.topic_id(), partitions: vec![0] };
         let topics = Some(vec![topic]);
         let one = OffsetFetch { group: group.clone(), topics: topics.clone(), ..OffsetFetch::default() };

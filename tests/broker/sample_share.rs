@@ -18,10 +18,11 @@ use crate::broker::sample_transactions::encoded;
 
 /// The complete frame of a valid request.
 pub fn frame(key: i16, v: i16, id: i32, subject: &Subject) -> Bytes {
-    let (name, topic): (Arc<str>, _) =
-        (subject.topic.name.as_str().into(), TopicId::new(subject.topic.id).unwrap_or(TopicId::ZERO));
+    let name: Arc<str> = subject.topic.name.as_str().into();
+    let topic = TopicId::new(subject.topic.id).unwrap_or(TopicId::ZERO);
     let group: Arc<str> = format!("{name}-{key}").into();
-    let (member, topics) = (Some("m".into()), vec![(topic, vec![AcknowledgedPartition::default()])]);
+    let member = Some("m".into());
+    let topics = vec![(topic, vec![AcknowledgedPartition::default()])];
     match key {
         76 => encoded(
             &ShareGroupHeartbeat {

@@ -140,7 +140,8 @@ impl SecureBroker {
 #[tokio::test]
 async fn users_log_in_with_every_mechanism() {
     let secured = SecureBroker::start(&[]).await;
-    let (sha256, sha512) = (Mechanism::Scram(Hash::Sha256), Mechanism::Scram(Hash::Sha512));
+    let sha256 = Mechanism::Scram(Hash::Sha256);
+    let sha512 = Mechanism::Scram(Hash::Sha512);
     for listener in ["SASL_PLAINTEXT", "SASL_SSL"] {
         for user in [
             (Mechanism::Plain, "ann", "pass"),
@@ -287,7 +288,8 @@ async fn client_gets_its_part_of_a_request_and_an_error_for_the_others() {
     let secured = SecureBroker::start(&[]).await;
     let mut admin = secured.admin().await;
     groups_are_served_to(&mut admin).await;
-    let (own, other) = (topic(&mut admin, "own").await.name, topic(&mut admin, "other").await.name);
+    let own = topic(&mut admin, "own").await.name;
+    let other = topic(&mut admin, "other").await.name;
     secured.allow("bob", 3, 2, &own).await;
     secured.allow("bob", 3, 3, "readers").await;
     let bob = Some((Mechanism::Plain, "bob", "builder"));
@@ -473,8 +475,9 @@ async fn share_member_needs_the_right_to_read_each_topic() {
     // READ on the group.
     secured.allow("ANONYMOUS", 3, 3, "g").await;
     let mut peer = secured.connect("PLAINTEXT", None).await.unwrap();
-    let (group, member, topics) =
-        (Some("g".into()), Some("m".into()), vec![(topic, vec![AcknowledgedPartition::default()])]);
+    let group = Some("g".into());
+    let member = Some("m".into());
+    let topics = vec![(topic, vec![AcknowledgedPartition::default()])];
     let fetch = ShareFetch { group, member, max_records: 1, topics, ..ShareFetch::default() };
     assert_eq!(peer.call(&fetch).await.unwrap().topics[0].1[0].error, ErrorCode::TopicAuthorizationFailed);
     let ShareFetch { group, member, topics, .. } = fetch;

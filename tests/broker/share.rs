@@ -35,7 +35,8 @@ pub async fn member(address: &str, name: &str, id: &str) -> ShareMember {
 #[tokio::test]
 async fn waiting_fetch_gets_new_records_and_released_ones() {
     let (mut peer, name) = queue(shared(), &["a"]).await;
-    let (mut one, mut other) = (member(shared(), &name, "one").await, member(shared(), &name, "other").await);
+    let mut one = member(shared(), &name, "one").await;
+    let mut other = member(shared(), &name, "other").await;
     let first = one.fetch_loaded(|_| ()).await;
     assert_eq!(values_of(first.topics[0].1[0].records.first()), ["a"]);
     assert_eq!(other.fetch().await, []);
@@ -273,8 +274,8 @@ async fn sessions_are_limited_in_number_and_in_memory() {
     });
     let broker = OwnBroker::start_with(ketcd::config::load(&options).unwrap()).await;
     let (_, name) = queue(&broker.address, &["a"]).await;
-    let (mut one, mut other) =
-        (member(&broker.address, &name, "one").await, member(&broker.address, &name, "other").await);
+    let mut one = member(&broker.address, &name, "one").await;
+    let mut other = member(&broker.address, &name, "other").await;
     one.fetch().await;
     assert_eq!(other.fetch_with(|_| ()).await.error, ErrorCode::ShareSessionLimitReached);
     let too_many = |request: &mut ShareFetch| {

@@ -62,7 +62,8 @@ async fn rejected_and_exhausted_records_get_kafkas_headers_and_a_large_one_loses
     let topic = use_dead_letters(shared(), &name).await;
     create_topic(&mut peer, &topic, 1, &[(ENABLE, "true"), ("max.message.bytes", "1000")]).await;
     configure(shared(), &name, "share.delivery.count.limit", "2").await;
-    let (mut batch, large) = (BatchBuilder::new().codec(Codec::Gzip, None), "x".repeat(1_000));
+    let mut batch = BatchBuilder::new().codec(Codec::Gzip, None);
+    let large = "x".repeat(1_000);
     for value in ["rejected", &large, "released", "rejected at last"] {
         let record =
             NewRecord { timestamp: now_ms(), key: Some(b"k"), value: Some(value.as_bytes()), headers: &[] };

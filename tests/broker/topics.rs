@@ -147,7 +147,8 @@ async fn names_that_differ_only_in_dots_and_underscores_collide() {
 #[tokio::test]
 async fn duplicate_name_in_one_request_is_refused_and_others_are_created() {
     let mut peer = peer().await;
-    let (twice, once) = (fresh_name("twice"), fresh_name("once"));
+    let twice = fresh_name("twice");
+    let once = fresh_name("once");
     let topics = vec![wanted(&twice, 1, 1), wanted(&once, 1, 1), wanted(&twice, 1, 1)];
     let responses = create(&mut peer, topics, false).await;
     for response in &responses {
@@ -181,7 +182,8 @@ fn delete(states: Vec<DeleteTopicState>) -> DeleteTopicsRequest {
 #[tokio::test]
 async fn topics_are_deleted_by_name_and_by_id() {
     let mut peer = peer().await;
-    let (first, second) = (topic(&mut peer, "delete").await, topic(&mut peer, "delete").await);
+    let first = topic(&mut peer, "delete").await;
+    let second = topic(&mut peer, "delete").await;
     let states = vec![
         DeleteTopicState::default().with_name(Some(named(&first.name))),
         DeleteTopicState::default().with_name(None).with_topic_id(second.id),
@@ -325,7 +327,8 @@ async fn adding_partitions_keeps_existing_records() {
 #[tokio::test]
 async fn duplicate_topics_in_create_partitions_are_refused_and_unchanged() {
     let mut peer = peer().await;
-    let (twice, once) = (topic(&mut peer, "twice").await.name, topic(&mut peer, "once").await.name);
+    let twice = topic(&mut peer, "twice").await.name;
+    let once = topic(&mut peer, "once").await.name;
     let all = [&twice, &once, &twice];
     let raise = all.map(|name| {
         CreatePartitionsTopic::default().with_name(named(name)).with_count(2).with_assignments(None)

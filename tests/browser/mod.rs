@@ -57,7 +57,8 @@ fn run(command: &[&str]) {
         return skip("Chromium or Playwright is missing: tests/setup/browser.sh installs them");
     }
     let _permit = Weight::Heavy.take();
-    let (root, ports) = (harness::directory(), Ports::reserve());
+    let root = harness::directory();
+    let ports = Ports::reserve();
     std::os::unix::fs::symlink(libraries.join("node_modules"), root.path().join("node_modules")).unwrap();
     let folder = root.path().join("tests");
     for (from, to) in [("tests/browser", folder.clone()), ("src/tools/web/files", folder.join("page"))] {

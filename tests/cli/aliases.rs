@@ -140,7 +140,8 @@ fn file_of_variables_is_checked_as_variables() {
 
 /// The lines of a running process up to the first one with `last`. Then it is killed.
 fn lines_until(mut child: Child, last: &str) -> String {
-    let (mut output, mut text) = (BufReader::new(child.stdout.take().unwrap()), String::new());
+    let mut output = BufReader::new(child.stdout.take().unwrap());
+    let mut text = String::new();
     while !text.contains(last) && output.read_line(&mut text).unwrap() > 0 {}
     child.kill().unwrap();
     child.wait().unwrap();
@@ -150,7 +151,8 @@ fn lines_until(mut child: Child, last: &str) -> String {
 #[test]
 fn start_screen_says_that_the_broker_has_joined_another_etcd() {
     let first = Broker::start_ephemeral(&[]);
-    let (etcd, data) = (&first.embedded_etcd(), harness::directory());
+    let etcd = &first.embedded_etcd();
+    let data = harness::directory();
     let second = Broker::dev(data.path(), &["--set", "node.id=7"])
         .with_environment("KETCD_ETCD_ENDPOINTS", etcd)
         .started();

@@ -78,7 +78,8 @@ fn rights_that_stay_without_authorization_get_a_note() {
 
 #[test]
 fn controller_tries_again_only_what_has_failed_also_after_a_restart() {
-    let (data, folder) = (harness::directory(), harness::directory());
+    let data = harness::directory();
+    let folder = harness::directory();
     // Kafka refuses two topics whose names differ only in . and _.
     let text = topic("orders", "config: {retention.ms: 1111111}") + &topic("a.b", "");
     let mut broker =

@@ -12,15 +12,20 @@ const LIST_OFFSETS: [u8; 2] = [0, 2];
 
 /// Forwards connections to `broker`. Calls `meanwhile` between the first and the second request for offsets.
 fn forward(listener: TcpListener, broker: String, meanwhile: impl Fn() + Send + Sync + 'static) {
-    let (meanwhile, requests) = (Arc::new(meanwhile), Arc::new(AtomicUsize::new(0)));
+    let meanwhile = Arc::new(meanwhile);
+    let requests = Arc::new(AtomicUsize::new(0));
     std::thread::spawn(move || {
         for client in listener.incoming() {
-            let (client, broker) = (client.unwrap(), TcpStream::connect(&broker).unwrap());
-            let (mut responses, mut to) = (broker.try_clone().unwrap(), client.try_clone().unwrap());
+            let client = client.unwrap();
+            let broker = TcpStream::connect(&broker).unwrap();
+            let mut responses = broker.try_clone().unwrap();
+            let mut to = client.try_clone().unwrap();
             std::thread::spawn(move || std::io::copy(&mut responses, &mut to));
-            let (meanwhile, requests) = (Arc::clone(&meanwhile), Arc::clone(&requests));
+            let meanwhile = Arc::clone(&meanwhile);
+            let requests = Arc::clone(&requests);
             std::thread::spawn(move || {
-                let (mut client, mut broker) = (client, broker);
+                let mut client = client;
+                let mut broker = broker;
                 let mut size = [0; 4];
                 while client.read_exact(&mut size).is_ok() {
                     let mut request = vec![0; usize::try_from(u32::from_be_bytes(size)).unwrap()];

@@ -40,7 +40,8 @@ fn all_errors_of_a_file_are_printed_in_one_run_with_exit_code_78() {
 fn check_reads_the_certificates() {
     let directory = harness::directory();
     let path = |name: &str| directory.path().join(name).to_str().unwrap().to_owned();
-    let (file, certificate) = (path("server.properties"), path("broker.pem"));
+    let file = path("server.properties");
+    let certificate = path("broker.pem");
     let keys = "node.id=1\netcd.endpoints=embedded\nlisteners=SSL://127.0.0.1:9092\nssl.keystore.location=";
     std::fs::write(&file, format!("{keys}{certificate}\n")).unwrap();
     std::fs::write(&certificate, "nothing").unwrap();

@@ -47,7 +47,8 @@ fn group_help_matches_snapshot() {
 #[test]
 fn seek_commits_and_moves_offsets_and_delete_removes_them() {
     let broker = start();
-    let (group, topic) = ("readers", topic_of_ten(&broker, "offsets"));
+    let group = "readers";
+    let topic = topic_of_ten(&broker, "offsets");
     let seek = |args: &[&str]| {
         let all: Vec<&str> = ["group", "seek", group].into_iter().chain(args.iter().copied()).collect();
         broker.run(&all)
@@ -112,7 +113,8 @@ fn seek_commits_and_moves_offsets_and_delete_removes_them() {
 #[test]
 fn active_classic_group_is_described_and_not_changed() {
     let broker = start();
-    let (group, topic) = ("readers", topic_of_ten(&broker, "classic"));
+    let group = "readers";
+    let topic = topic_of_ten(&broker, "classic");
     block_on(async {
         groups_are_served(&broker.bootstrap()).await;
         let mut classic = ClassicMember::new(&broker.bootstrap(), group, 5).await;
@@ -147,7 +149,8 @@ fn active_classic_group_is_described_and_not_changed() {
 #[test]
 fn consumer_group_shows_epochs() {
     let broker = start();
-    let (group, topic) = ("readers", topic_of_ten(&broker, "consumer"));
+    let group = "readers";
+    let topic = topic_of_ten(&broker, "consumer");
     block_on(async {
         groups_are_served(&broker.bootstrap()).await;
         let mut member = ConsumerMember::new(&broker.bootstrap(), group, &[topic]).await;
@@ -182,7 +185,8 @@ fn consumer_group_shows_epochs() {
 #[test]
 fn command_retries_while_restarted_coordinator_loads() {
     let mut broker = Broker::start_dev(&[]);
-    let (group, topic) = ("readers", topic_of_ten(&broker, "killed"));
+    let group = "readers";
+    let topic = topic_of_ten(&broker, "killed");
     broker.run(&["group", "seek", group, "--topic", topic, "--to-offset", "2", "--yes"]).ok();
     broker.kill();
     broker.start();
@@ -194,7 +198,8 @@ fn command_retries_while_restarted_coordinator_loads() {
 #[test]
 fn share_group_is_listed_described_moved_and_deleted() {
     let broker = start();
-    let (topic, group) = (topic_of_ten(&broker, "queue"), "share");
+    let topic = topic_of_ten(&broker, "queue");
+    let group = "share";
     let json = |arguments: &[&str]| broker.run(&[&["group"], arguments, &["-o", "json"]].concat()).json();
     let position =
         || ["committed", "lag"].map(|field| json(&["lag", group])[0]["partitions"][0][field].clone());
@@ -222,7 +227,8 @@ fn share_group_is_listed_described_moved_and_deleted() {
 #[tokio::test]
 async fn offsets_of_a_share_group_are_deleted_also_if_it_has_no_start_offset() {
     let broker = start();
-    let (topic, group) = (topic_of_ten(&broker, "never-read"), "never-read");
+    let topic = topic_of_ten(&broker, "never-read");
+    let group = "never-read";
     let mut member = ShareMember::join(&broker.bootstrap(), group, "m", topic).await;
     member.leave().await;
     assert_eq!(lags(&mut member.coordinator, group).await.first(), Some(&(-1, -1)));

@@ -68,7 +68,8 @@ fn released_topic_stays_after_its_document_is_gone() {
 
 #[test]
 fn user_and_rule_that_were_made_anew_by_hand_are_not_pruned() {
-    let (broker, folder) = (Broker::start_ephemeral(&AUTHORIZER), harness::directory());
+    let broker = Broker::start_ephemeral(&AUTHORIZER);
+    let folder = harness::directory();
     let user = |name: &str| {
         std::fs::write(folder.path().join(format!("{name}.password")), "secret").unwrap();
         let acls = "[{resource: {type: topic, name: t}, operations: [Read]}]";
@@ -103,7 +104,8 @@ fn lists_of_earlier_versions_are_taken_over() {
         let described = broker.run(&["topic", "describe", name, "-o", "json"]).json();
         described[0]["id"].as_str().unwrap().to_owned()
     };
-    let (made, moved) = (id("made"), id("moved"));
+    let made = id("made");
+    let moved = id("moved");
     // This is the request of b74b40ae.
     let list = [
         ("topic made", Some(&*made)),

@@ -57,7 +57,8 @@ fn level_of_versions_without_transactions_is_refused_after_transactions_even_if_
 #[test]
 fn open_transactions_are_listed_described_and_aborted() {
     let broker = Broker::start_ephemeral(&[]);
-    let (ongoing, hanging) = ("cli-txn", "cli-hangs");
+    let ongoing = "cli-txn";
+    let hanging = "cli-hangs";
     broker.run(&["topic", "create", ongoing]).ok();
     broker.run(&["topic", "create", hanging]).ok();
     // The first request creates the topic of the coordinator.

@@ -46,7 +46,9 @@ struct Server {
 impl Server {
     fn start(is_kafka: bool) -> Self {
         let ports = Ports::reserve();
-        let (plain, sasl, controller) = (ports.first(), ports.first() + 1, (ports.first() + 2).to_string());
+        let plain = ports.first();
+        let sasl = ports.first() + 1;
+        let controller = (ports.first() + 2).to_string();
         let listeners = format!("PLAINTEXT://127.0.0.1:{plain},SASL_PLAINTEXT://127.0.0.1:{sasl}");
         let more = if is_kafka { format!(",CONTROLLER://127.0.0.1:{controller}") } else { String::new() };
         let settings = [

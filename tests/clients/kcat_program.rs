@@ -170,14 +170,18 @@ impl Kcat {
             let mut words = line.splitn(5, ' ');
             let mut number =
                 || words.next().and_then(|word| word.parse::<i64>().ok()).ok_or(format!("{line:?}?"));
-            let (offset, timestamp, key_bytes, value_bytes) = (number()?, number()?, number()?, number()?);
+            let offset = number()?;
+            let timestamp = number()?;
+            let key_bytes = number()?;
+            let value_bytes = number()?;
             let mut take = |bytes: i64| {
                 let length = usize::try_from(bytes).ok()?;
                 let (taken, after) = rest.split_at(length);
                 rest = after;
                 Some(taken)
             };
-            let (key, value) = (take(key_bytes), take(value_bytes));
+            let key = take(key_bytes);
+            let value = take(value_bytes);
             let mut record = json!({
                 "offset": offset, "timestamp": timestamp, "key": encode(key),
                 "headers": words.next().unwrap_or_default(),

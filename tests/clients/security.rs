@@ -99,7 +99,8 @@ fn logs_in_with_a_token(family: Family) {
     if !is_here(family) {
         return;
     }
-    let (signer, folder) = (Signer::generate(), harness::directory());
+    let signer = Signer::generate();
+    let folder = harness::directory();
     let keys = folder.path().join("keys.json");
     std::fs::write(&keys, json!({"keys": [signer.key("1")]}).to_string()).unwrap();
     let secured = SecureBroker::start(

@@ -104,7 +104,8 @@ impl Brokers {
 
     /// Runs a command as the administrator.
     fn command(&self, arguments: &[&str]) -> (i32, String) {
-        let (bootstrap, settings) = (self.bootstrap(SECURE), self.folder.join("admin.properties"));
+        let bootstrap = self.bootstrap(SECURE);
+        let settings = self.folder.join("admin.properties");
         let more = ["-b", &bootstrap, "--command-config", &settings.display().to_string()];
         ketcd(&[arguments, &more[..]].concat())
     }

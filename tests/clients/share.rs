@@ -85,7 +85,8 @@ fn two_client_libraries_share_one_partition_and_kafkas_tool_manages_their_group(
         Ok(workers) => workers,
         Err(why) => return skip(&why),
     };
-    let (wait, mut records) = (Wait::until("each worker gets a record"), 0);
+    let wait = Wait::until("each worker gets a record");
+    let mut records = 0;
     let done = |worker: &Worker| worker.seen.lock().done.len();
     while workers.iter().any(|worker| done(worker) == 0) {
         wait.again_blocking(format_args!("{records} records are written"));

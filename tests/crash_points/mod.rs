@@ -43,7 +43,8 @@ fn at_every_step(mut attempt: impl FnMut(&[String]) -> bool) {
     let mut steps = (1..STEPS_MAX).step_by(stride);
     let last = steps.find(|step| {
         let kill = format!("|sh '{}/tests/crash_points/kill.sh' {step}", env!("CARGO_MANIFEST_DIR"));
-        let (trace, delay) = (format!("trace=execve,{STEPS}"), format!("inject={STEPS}:delay_enter={DELAY}"));
+        let trace = format!("trace=execve,{STEPS}");
+        let delay = format!("inject={STEPS}:delay_enter={DELAY}");
         attempt(&["strace", "-f", "-y", "-qq", "-o", &kill, "-e", &trace, "-e", &delay].map(str::to_owned))
     });
     assert!(last.expect("the command completes") > 1, "no step was stopped");

@@ -73,7 +73,8 @@ fn comparable(mut objects: Vec<Value>) -> Vec<Value> {
 fn chart_and_overlays_generate_same_objects() {
     for name in OVERLAYS {
         let (Some(objects), Some(from_chart)) = (overlay(name), chart(&example(name))) else { return };
-        let (ours, charts) = (comparable(objects), comparable(from_chart.unwrap()));
+        let ours = comparable(objects);
+        let charts = comparable(from_chart.unwrap());
         let names = |objects: &[Value]| -> Vec<String> {
             objects
                 .iter()
@@ -83,7 +84,8 @@ fn chart_and_overlays_generate_same_objects() {
         assert_eq!(names(&ours), names(&charts), "{name}");
         for (one, other) in ours.iter().zip(&charts) {
             let text = |object: &Value| serde_json::to_string_pretty(object).unwrap();
-            let (one, other) = (text(one), text(other));
+            let one = text(one);
+            let other = text(other);
             let difference = one.lines().zip(other.lines()).find(|(one, other)| one != other);
             assert!(one == other, "{name}: {difference:?} in\n{one}\n{other}");
         }

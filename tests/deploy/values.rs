@@ -86,7 +86,8 @@ fn all_pods_and_objects_get_placement_labels_and_annotations() {
         labels: {team: a}, annotations: {owner: b}, podAnnotations: {mesh: 'no'}, backup: {enabled: true}, \
         monitoring: {enabled: true, labels: {release: prom}}, networkPolicy: {enabled: true}}";
     let Some(rendered) = with_values(values) else { return };
-    let (objects, mut pods) = (rendered.unwrap(), 0);
+    let objects = rendered.unwrap();
+    let mut pods = 0;
     for object in &objects {
         assert_eq!(object["metadata"]["labels"]["team"], "a", "{object}");
         assert_eq!(object["metadata"]["annotations"]["owner"], "b", "{object}");
@@ -183,7 +184,8 @@ fn change_of_the_brokers_reaches_no_member_of_etcd() {
     let Some(held) = etcd(format!("{{{change}}}")) else { return };
     assert_eq!(held["updateStrategy"]["rollingUpdate"]["partition"], held["replicas"]);
     let own = "etcd: {joinImage: 'ketcd:own'}";
-    let (before, after) = (etcd(own.to_owned()).unwrap(), etcd(format!("{{{own}, {change}}}")).unwrap());
+    let before = etcd(own.to_owned()).unwrap();
+    let after = etcd(format!("{{{own}, {change}}}")).unwrap();
     assert_eq!(before, after);
     assert_eq!(after["updateStrategy"]["rollingUpdate"]["partition"], 0);
 }

@@ -27,7 +27,8 @@ const FOR_DEVELOPERS: [&str; 4] =
 
 #[test]
 fn most_commands_run() {
-    let (mut run, mut skipped) = (0, 0);
+    let mut run = 0;
+    let mut skipped = 0;
     for page in pages() {
         for block in &page.blocks {
             let lines = block.text.lines().count();

@@ -41,7 +41,8 @@ pub fn run(data: &[u8]) {
         };
         let uses_ids = flags & 1 != 0;
         let key = || if uses_ids { TopicKey::Id(topic_id()) } else { TopicKey::Name("t".into()) };
-        let (named, forgotten) = (indexes(named), indexes(forgotten));
+        let named = indexes(named);
+        let forgotten = indexes(forgotten);
         let wanted = named.iter().map(|index| partition((key(), *index))).collect();
         let gone: Vec<_> = forgotten.iter().map(|index| (key(), *index)).collect();
         let asked = SessionRequest { id, epoch, uses_ids, follower: flags & 2 != 0 };

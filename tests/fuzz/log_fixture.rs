@@ -55,7 +55,8 @@ pub fn topic_id() -> TopicId {
 
 /// Reads the log to its end, from its start or `from`, and checks the guarantees for consumers. Returns the batches.
 pub fn read_all(log: &Arc<Log>, from: i64) -> Vec<(batch::BatchHeader, Bytes)> {
-    let (end, mut next) = (log.log_end_offset(), from.max(log.log_start_offset().get()));
+    let end = log.log_end_offset();
+    let mut next = from.max(log.log_start_offset().get());
     let mut batches = Vec::new();
     while next < end.get() {
         let options = ReadOptions { max_bytes: 1 << 20, min_one_batch: true, end, cursor: None };

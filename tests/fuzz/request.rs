@@ -7,7 +7,8 @@ use ketcd::protocol::{codec::header, guard};
 pub fn run(data: &[u8]) {
     let frame = Bytes::copy_from_slice(data);
     let Ok((header, body)) = header::parse(&frame) else { return };
-    let (key, version) = (header.api_key, header.api_version);
+    let key = header.api_key;
+    let version = header.api_version;
     if guard::check(key, version, &body).is_err() || !codec::keys().contains(&key) {
         return;
     }

@@ -31,7 +31,8 @@ fn smoke(target: &str, mutations: u64) {
     let mut random = Random::new(harness::seed());
     for number in 0..mutations {
         let pick = |random: &mut Random| &corpus[random.below(corpus.len() as u64) as usize].1;
-        let (one, other) = (pick(&mut random), pick(&mut random));
+        let one = pick(&mut random);
+        let other = pick(&mut random);
         let input = mutate(&mut random, one, other);
         if !passes(run, &input) {
             let file = std::env::temp_dir().join(format!("ketcd-fuzz-{target}-{number}"));

@@ -68,7 +68,8 @@ async fn stored_batches_can_be_read() {
         build(BatchBuilder::new(), &[(now, "one"), (now + 1, "two")]),
         build(BatchBuilder::new().producer(77, 0, 0), &[(now, "one"), (now + 1, "two")]),
     ];
-    let (mut sent, mut stored) = (0, 0);
+    let mut sent = 0;
+    let mut stored = 0;
     for good in good {
         let topic = topic(&mut peer, "mutants").await;
         let batches = variants(&good);

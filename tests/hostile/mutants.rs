@@ -15,7 +15,8 @@ use crate::hostile::shared::{others_are_served, shared};
 
 #[tokio::test]
 async fn wrong_counts_and_lengths_do_no_harm() {
-    let (mut sent, mut cases) = (0, 0usize);
+    let mut sent = 0;
+    let mut cases = 0usize;
     let seed = harness::seed();
     let step = if is_long() { 1 } else { 23 };
     for api in APIS {

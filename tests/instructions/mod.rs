@@ -21,7 +21,8 @@ fn tenants(numbers: Range<usize>) -> Vec<String> {
 async fn create_patiently(node: &Broker, names: &[String]) {
     let topics = names.iter().map(|name| client::new_topic(name, 1, 1, &[])).collect();
     let request = CreateTopicsRequest::default().with_timeout_ms(60_000).with_topics(topics);
-    let (mut peer, wait) = (node.peer().await, Wait::until("the topics are created").times(3));
+    let mut peer = node.peer().await;
+    let wait = Wait::until("the topics are created").times(3);
     loop {
         let results = peer.call(&request).await.unwrap().topics;
         let exists = |code| matches!(client::code(code), ErrorCode::None | ErrorCode::TopicAlreadyExists);
@@ -40,7 +41,8 @@ fn tell_callgrind(node: &Broker, request: &str) {
 /// Instructions of all threads of the broker for one creation.
 async fn instructions_of_a_creation(beside_topics: usize) -> u64 {
     let folder = directory();
-    let (data, profile) = (folder.path().join("data"), folder.path().join("profile").display().to_string());
+    let data = folder.path().join("data");
+    let profile = folder.path().join("profile").display().to_string();
     let mut node = Broker::dev(&data, &[]).started();
     for names in tenants(0..beside_topics).chunks(TOPICS_PER_REQUEST) {
         create_patiently(&node, names).await;
@@ -48,7 +50,8 @@ async fn instructions_of_a_creation(beside_topics: usize) -> u64 {
     assert!(node.stop().success(), "{}", node.output());
 
     let copied_at = || std::fs::metadata(data.join("ketcd-metadata")).and_then(|file| file.modified()).ok();
-    let (before, file) = (copied_at(), format!("--callgrind-out-file={profile}"));
+    let before = copied_at();
+    let file = format!("--callgrind-out-file={profile}");
     let callgrind = ["valgrind", "--tool=callgrind", "--instr-atstart=no", "--fair-sched=yes", &file];
     let node = node.under(&callgrind).started();
     eventually_blocking("the start has ended with a copy of the metadata", || copied_at() != before);
@@ -71,7 +74,8 @@ async fn creation_costs_as_much_beside_20000_topics_as_beside_2000() {
     if command("valgrind").arg("--version").output().is_err() {
         return skip("valgrind is not there: run tests/setup/valgrind.sh");
     }
-    let (few, many) = (instructions_of_a_creation(2_000).await, instructions_of_a_creation(20_000).await);
+    let few = instructions_of_a_creation(2_000).await;
+    let many = instructions_of_a_creation(20_000).await;
     // Trees get deeper. In a debug build, a scan takes more than 1,000 instructions a topic.
     assert!(many < few + 18_000 * 600, "{few} and {many} instructions");
 }

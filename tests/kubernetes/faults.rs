@@ -16,7 +16,8 @@ const BROKERS: [&str; 2] = ["-l", "app.kubernetes.io/name=ketcd"];
 /// Runs `work`, then waits until every replica is in sync again and records are acknowledged. Prints the total time, and the
 /// longest time without an acknowledgement in any partition.
 async fn after(what: &str, cluster: &Cluster, load: &Load, work: impl FnOnce() + Send + 'static) {
-    let (begun, begun_ms) = (Instant::now(), now_ms());
+    let begun = Instant::now();
+    let begun_ms = now_ms();
     // The clients keep running.
     tokio::task::spawn_blocking(work).await.unwrap();
     cluster.until_in_sync(TOPIC).await;
@@ -98,7 +99,8 @@ async fn faults_of_pods_and_nodes_lose_no_acknowledged_record() {
 
     for (what, begin, end) in [("power", "kill", "start"), ("network", "cut", "join")] {
         let node = cluster.node_of("ketcd-2");
-        let (away, back) = (node.clone(), node);
+        let away = node.clone();
+        let back = node;
         let begun = Instant::now();
         tokio::task::spawn_blocking(move || script("node.sh", &[begin, &away])).await.unwrap();
         load.progress(&load.window("two of three nodes")).await;

@@ -62,7 +62,8 @@ impl Clients<'_> {
     }
 
     fn java(&self, words: &str) -> Command {
-        let (folder, file) = (self.folder.display(), self.folder.join("client.properties"));
+        let folder = self.folder.display();
+        let file = self.folder.join("client.properties");
         let settings = format!(
             "security.protocol=SASL_SSL\nssl.truststore.type=PEM\nssl.truststore.location={folder}/ca.crt\nsasl.mechanism=SCRAM-SHA-512\n\
              sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required username=admin password=a;\nretries=1000000\n"
@@ -97,8 +98,8 @@ fn produce(
 /// Collects the distinct values that a consumer prints.
 fn consume(mut command: Command) -> (Running, Arc<Mutex<BTreeSet<String>>>) {
     let mut consumer = Running(command.stdout(Stdio::piped()).spawn().unwrap());
-    let (lines, read) =
-        (BufReader::new(consumer.0.stdout.take().unwrap()).lines(), Arc::<Mutex<BTreeSet<_>>>::default());
+    let lines = BufReader::new(consumer.0.stdout.take().unwrap()).lines();
+    let read = Arc::<Mutex<BTreeSet<_>>>::default();
     let same = Arc::clone(&read);
     let values =
         lines.map_while(Result::ok).filter(|line| line.starts_with("java-") || line.starts_with("kcat-"));
@@ -111,7 +112,8 @@ fn java_and_librdkafka_work_through_a_rolling_restart_and_a_scale_up() {
     let _gateway =
         Running(Command::new("tests/kubernetes/gateway.sh").stdout(Stdio::null()).spawn().unwrap());
     until_says("traefik.io", || attempt("kubectl", &["get", "gatewayclass"]));
-    let (cluster, folder) = (Cluster::empty("gateway", 3), directory());
+    let cluster = Cluster::empty("gateway", 3);
+    let folder = directory();
     for script in ["tests/kubernetes/tls-secret.sh", "tests/kubernetes/users-secret.sh"] {
         run(script, &["gateway"]);
     }
@@ -124,7 +126,8 @@ fn java_and_librdkafka_work_through_a_rolling_restart_and_a_scale_up() {
     let metadata = || Ok(String::from_utf8(clients.kcat("-L -t orders").output().unwrap().stdout).unwrap());
     until_says("broker 2 at broker-2.kafka.example.com:443", metadata);
 
-    let (sent, stop) = (Arc::<AtomicUsize>::default(), Arc::<AtomicBool>::default());
+    let sent = Arc::<AtomicUsize>::default();
+    let stop = Arc::<AtomicBool>::default();
     let java = "org.apache.kafka.tools.ConsoleProducer --topic orders --reader-property parse.key=true --reader-property key.separator=:";
     let producers = [
         (clients.java(java), "java"),

@@ -54,7 +54,8 @@ async fn mistakes_leave_etcd_alone_and_have_a_way_back() {
 #[test]
 fn released_charts_are_upgraded_with_their_values() {
     for release in harness::RELEASED_CHARTS {
-        let (cluster, folder) = (Cluster::empty(&format!("from-{release}"), 3), directory());
+        let cluster = Cluster::empty(&format!("from-{release}"), 3);
+        let folder = directory();
         let folder = folder.path().display();
         run("sh", &["-c", &format!("git archive {release} deploy/helm | tar -x -C {folder}")]);
         helm(&cluster, &format!("install ketcd {folder}/deploy/helm/ketcd --wait"));

@@ -52,7 +52,8 @@ async fn earlier_overlay_undoes_a_pruned_mistake_and_a_deleted_set_comes_back() 
     cluster.until_rolled_out();
     cluster.until_health("ketcd-0", "  healthy  3 brokers");
 
-    let (begun, begun_ms) = (Instant::now(), now_ms());
+    let begun = Instant::now();
+    let begun_ms = now_ms();
     cluster.kubectl("delete statefulset ketcd");
     cluster.apply_overlay("cluster");
     load.progress(&load.window("a new set")).await;

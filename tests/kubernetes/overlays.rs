@@ -52,7 +52,8 @@ fn production_is_secured_and_takes_over_a_renewed_certificate() {
         run("sh", &["-c", shown])
     };
     let pods = || kubectl("ketcd", &["get", "pods", "-o", "jsonpath={.items[*].status.startTime}"]);
-    let (old, before) = (serial(), pods());
+    let old = serial();
+    let before = pods();
     run("tests/kubernetes/tls-secret.sh", &["ketcd"]);
     let begun = Instant::now();
     eventually_blocking("the new certificate is in use", || serial() != old);

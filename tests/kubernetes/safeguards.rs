@@ -21,7 +21,9 @@ async fn rolling_update_waits_while_a_node_is_dead() {
     let is_out = |view: &client::View| view.partitions.values().all(|known| !known.isr.contains(&0));
     client::until(others, TOPIC, "broker 0 is in no ISR", is_out).await;
 
-    let (begun, begun_ms, errors) = (Instant::now(), now_ms(), load.history.errors());
+    let begun = Instant::now();
+    let begun_ms = now_ms();
+    let errors = load.history.errors();
     cluster.kubectl("set image statefulset/ketcd ketcd=ketcd:next");
     cluster.until_health("ketcd-1", "which waits for broker 0");
     load.progress(&load.window("broker 2 waits")).await;

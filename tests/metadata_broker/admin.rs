@@ -98,7 +98,8 @@ fn deletions(topics: &[TopicId]) -> BTreeMap<TopicId, DeletionStep> {
 
 async fn deletions_share_transactions_and_each_has_its_own_result(server: &mut Server) {
     let brokers = [Broker::start(&server.endpoint(), 1).await];
-    let (metadata, mut topics) = (&brokers[0].metadata, created_topics(&brokers, 90).await);
+    let metadata = &brokers[0].metadata;
+    let mut topics = created_topics(&brokers, 90).await;
     let unknown = new_topic("none", 1).id;
     let kept = std::mem::replace(&mut topics[0], unknown);
     let mut results = metadata.advance_deletions(deletions(&topics)).await;

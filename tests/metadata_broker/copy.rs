@@ -41,6 +41,7 @@ async fn repeated_copy_keeps_nothing_of_an_interrupted_one(server: &mut Server) 
     }
     let copied = copy::write(&side(server, "target"), &backup, Purpose::Move).await.unwrap();
     assert_eq!(copied.keys, Some(backup.len()));
-    let (source, target) = (stored(server, "test").await, stored(server, "target").await);
+    let source = stored(server, "test").await;
+    let target = stored(server, "target").await;
     assert_eq!(target.keys().collect::<Vec<_>>(), source.keys().collect::<Vec<_>>());
 }

@@ -37,7 +37,8 @@ async fn member_that_does_not_vote_is_reported(server: &mut Server) {
     let broker = Broker::start_with(&server.endpoint(), 1, often).await;
     // It never starts: this test holds its port.
     let ports = Ports::reserve();
-    let (peer, learner) = (format!("http://{}", ports.address()), MemberAddOptions::new().with_is_learner());
+    let peer = format!("http://{}", ports.address());
+    let learner = MemberAddOptions::new().with_is_learner();
     server.client().await.member_add([peer.clone()], Some(learner)).await.unwrap();
     broker
         .until("the member", |metadata| metadata.etcd_database().weak_members.concat().contains(&peer))

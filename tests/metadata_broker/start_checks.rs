@@ -188,7 +188,8 @@ async fn connects_to_server_with_authentication(server: &mut Server) {
 async fn no_broker_joins_below_a_level_that_is_finalized_meanwhile(server: &mut Server) {
     let broker = Broker::start(&server.endpoint(), 1).await;
     let mut client = server.client().await;
-    let (cluster, live) = ("/ketcd/test/cluster", "/ketcd/test/brokers/live/");
+    let cluster = "/ketcd/test/cluster";
+    let live = "/ketcd/test/brokers/live/";
     let update = async |level, direction| {
         let update = Update { feature: KETCD_VERSION.to_owned(), level, direction };
         broker.metadata.update_features(vec![update]).await

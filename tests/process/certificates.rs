@@ -21,7 +21,8 @@ fn fixture(name: &str) -> String {
 
 /// Gives `broker` the listener SSL at `localhost`, which brokers use among each other.
 fn with_tls(mut broker: Broker, ssl: &Ports, key_store: &str, trust_store: &str) -> Broker {
-    let (plain, port) = (broker.bootstrap(), ssl.first());
+    let plain = broker.bootstrap();
+    let port = ssl.first();
     broker.add_settings(&[
         format!("listeners=PLAINTEXT://{plain},SSL://127.0.0.1:{port}"),
         format!("advertised.listeners=PLAINTEXT://{plain},SSL://localhost:{port}"),
@@ -63,7 +64,8 @@ fn replace(path: &Path, with: &Path) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn brokers_replicate_with_a_jks_store_and_a_certificate_of_version_1_without_alternative_names() {
     let Some(etcd) = or_skip(Etcd::start(Release::Debian).await) else { return };
-    let (data, ports) = (directory(), [Ports::reserve(), Ports::reserve()]);
+    let data = directory();
+    let ports = [Ports::reserve(), Ports::reserve()];
     let brokers = [(0, "stores/manual.jks"), (1, "version-1.pem")].map(|(id, key_store)| {
         let settings = [&format!("node.id={id}"), "ssl.keystore.password=store-secret"];
         let broker = Broker::on_etcd(&data.path().join(id.to_string()), &etcd.endpoint(), &settings);
@@ -91,7 +93,8 @@ async fn brokers_replicate_with_a_jks_store_and_a_certificate_of_version_1_witho
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn certificate_for_servers_only_is_a_warning_of_one_broker_and_a_problem_of_two() {
     let Some(etcd) = or_skip(Etcd::start(Release::Debian).await) else { return };
-    let (data, ports) = (directory(), [Ports::reserve(), Ports::reserve()]);
+    let data = directory();
+    let ports = [Ports::reserve(), Ports::reserve()];
     let own = Authority::new(data.path(), "ca")
         .identity_with("broker", |new| new.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth]);
     let start = |id: usize| {
@@ -110,13 +113,16 @@ async fn certificate_for_servers_only_is_a_warning_of_one_broker_and_a_problem_o
 
 #[test]
 fn expired_certificate_replaces_no_working_one_and_other_listeners_reload() {
-    let (data, ssl) = (directory(), Ports::reserve());
+    let data = directory();
+    let ssl = Ports::reserve();
     let authority = Authority::new(data.path(), "ca");
     let with_days = |name, days: u32| {
         let now = date_time_ymd(1970, 1, 1) + Duration::from_millis(now_ms().try_into().unwrap());
         authority.identity_with(name, |new| new.not_after = now + DAY * days)
     };
-    let (own, other, trust) = (with_days("broker", 5), with_days("other", 100), data.path().join("ca.pem"));
+    let own = with_days("broker", 5);
+    let other = with_days("other", 100);
+    let trust = data.path().join("ca.pem");
     let broker = Broker::dev(&data.path().join("log"), &[]);
     let mut broker = with_tls(broker, &ssl, own.to_str().unwrap(), trust.to_str().unwrap());
     broker.add_settings(&[
@@ -151,7 +157,8 @@ fn expired_certificate_replaces_no_working_one_and_other_listeners_reload() {
 
 #[test]
 fn broker_starts_with_an_expired_certificate_and_is_not_healthy() {
-    let (data, ssl) = (directory(), Ports::reserve());
+    let data = directory();
+    let ssl = Ports::reserve();
     let broker =
         with_tls(Broker::dev(data.path(), &[]), &ssl, &fixture("version-1-expired.pem"), &fixture("ca.crt"));
     let (report, text) = reported(&broker.started(), "broker_problems", "certificate_invalid");
@@ -185,8 +192,10 @@ fn config_check_warns_of_what_keeps_brokers_from_connecting() {
 
 #[test]
 fn certificate_of_another_authority_is_used_between_brokers_only_when_that_is_trusted() {
-    let (data, ssl) = (directory(), Ports::reserve());
-    let (own, trust) = (Authority::new(data.path(), "ca").identity("broker"), data.path().join("ca.pem"));
+    let data = directory();
+    let ssl = Ports::reserve();
+    let own = Authority::new(data.path(), "ca").identity("broker");
+    let trust = data.path().join("ca.pem");
     let broker = Broker::dev(&data.path().join("log"), &[]);
     let broker = with_tls(broker, &ssl, own.to_str().unwrap(), trust.to_str().unwrap()).started();
     replace(&own, &Authority::new(data.path(), "next").identity("foreign"));

@@ -48,7 +48,8 @@ async fn kills_neither_lose_nor_duplicate_acknowledged_records() {
         let mut producer = Producer::new(&bootstrap, "t", number % PARTITIONS, 2_000).await;
         // Half of the producers write old timestamps: duplicates must be detected for them too.
         producer.timestamp = (number % 2 == 0).then_some(OLD_MS);
-        let (stop, acked) = (Arc::clone(&stop), Arc::clone(&acked));
+        let stop = Arc::clone(&stop);
+        let acked = Arc::clone(&acked);
         running.push(tokio::spawn(async move {
             let mut records = 1;
             while !stop.load(Ordering::Relaxed) || producer.next_number < RECORDS_MIN {

@@ -75,7 +75,8 @@ async fn files_that_root_writes_belong_to_the_owner_of_the_directory() {
     }
     let place = stopped_broker().await;
     let data = place.path().join("data");
-    let (path, segment) = (data.to_str().unwrap(), data.join(SEGMENT));
+    let path = data.to_str().unwrap();
+    let segment = data.join(SEGMENT);
     let repair = ["log", "repair", &format!("{path}/t-0"), "--execute"];
     entries(&data).iter().for_each(|entry| lchown(entry, Some(OWNER), Some(OWNER)).unwrap());
     fs::set_permissions(&segment, fs::Permissions::from_mode(0o640)).unwrap();
@@ -106,7 +107,8 @@ async fn files_that_root_writes_belong_to_the_owner_of_the_directory() {
 async fn commands_refuse_directories_that_another_process_has_locked() {
     let place = stopped_broker().await;
     let data = place.path().join("data");
-    let (path, new) = (data.to_str().unwrap(), place.path().join("new"));
+    let path = data.to_str().unwrap();
+    let new = place.path().join("new");
     let repair = ["log", "repair", &format!("{path}/t-0"), "--execute"];
     let adopt = ["adopt", path, "--data", new.to_str().unwrap(), "--yes"];
     let is_refused = |arguments: &[&str]| {
@@ -141,7 +143,8 @@ async fn commands_refuse_directories_that_another_process_has_locked() {
 async fn export_for_kafka_is_outdated_when_ketcd_runs_again() {
     let place = stopped_broker().await;
     let data = place.path().join("data");
-    let (path, exported) = (data.to_str().unwrap(), data.join("__cluster_metadata-0"));
+    let path = data.to_str().unwrap();
+    let exported = data.join("__cluster_metadata-0");
     succeeds(&["export-kraft", path]);
     assert!(exported.is_dir());
 

@@ -21,7 +21,8 @@ fn endpoints(first: u16) -> String {
 /// The arguments of `ketcd meta join` for a member, which waits for the others for `timeout`. It writes the file `NUMBER.yaml`.
 fn join(folder: &Path, first: u16, number: u16, timeout: &str) -> Vec<String> {
     let peer = |number| format!("http://127.0.0.1:{}", first + 100 + number);
-    let (client, own) = (format!("http://127.0.0.1:{}", first + number), peer(number));
+    let client = format!("http://127.0.0.1:{}", first + number);
+    let own = peer(number);
     let settings = format!(
         "name: m{number}\ndata-dir: {}/{number}\nlisten-client-urls: {client}\nadvertise-client-urls: {client}\nlisten-peer-urls: {own}\n\
          initial-advertise-peer-urls: {own}\ninitial-cluster: m0={},m1={},m2={}",
@@ -61,8 +62,10 @@ async fn until_it_answers(port: u16) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_that_started_as_new_by_mistake_joins_at_its_next_start() {
     let Some(program) = or_skip(Release::Current.etcd()) else { return };
-    let (folder, ports) = (directory(), Ports::reserve());
-    let (first, data) = (ports.first(), folder.path().join("2"));
+    let folder = directory();
+    let ports = Ports::reserve();
+    let first = ports.first();
+    let data = folder.path().join("2");
     let start = |number, timeout| start(&program, folder.path(), first, number, timeout);
     let mut members = [0, 1, 2].map(|number| start(number, "500ms").0);
     for port in first..first + 3 {
@@ -87,11 +90,12 @@ async fn member_that_started_as_new_by_mistake_joins_at_its_next_start() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_that_cannot_reach_the_other_hosts_waits_for_them() {
-    let (folder, ports) = (directory(), Ports::reserve());
+    let folder = directory();
+    let ports = Ports::reserve();
     // A port whose queue of connections is full drops packets, as a firewall does.
     let dropping = [101, 102].map(|above| {
-        let (socket, address) =
-            (TcpSocket::new_v4().unwrap(), (Ipv4Addr::LOCALHOST, ports.first() + above).into());
+        let socket = TcpSocket::new_v4().unwrap();
+        let address = (Ipv4Addr::LOCALHOST, ports.first() + above).into();
         socket.set_reuseaddr(true).and_then(|()| socket.bind(address)).unwrap();
         let listener = socket.listen(0).unwrap();
         let connect = || TcpStream::connect_timeout(&address, Duration::from_millis(100)).ok();
@@ -110,7 +114,8 @@ async fn member_that_cannot_reach_the_other_hosts_waits_for_them() {
 #[test]
 fn member_that_lost_its_data_is_reported_and_joins_again() {
     let Some(program) = or_skip(Release::Current.etcd()) else { return };
-    let (folder, ports) = (directory(), Ports::reserve());
+    let folder = directory();
+    let ports = Ports::reserve();
     let first = ports.first();
     let mut members = Vec::new();
     for number in 0..3 {

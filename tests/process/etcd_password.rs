@@ -53,7 +53,8 @@ async fn health_warns_if_the_user_may_not_compact_a_dedicated_etcd() {
 
     let data = directory();
     let [root, _limited] = [("1", "root"), ("2", "limited")].map(|(id, user)| {
-        let (node, user) = (format!("node.id={id}"), format!("etcd.user={user}"));
+        let node = format!("node.id={id}");
+        let user = format!("etcd.user={user}");
         let settings = [&node, &user, "etcd.password=secret", "etcd.insecure=true", "etcd.dedicated=true"];
         Broker::on_etcd(&data.path().join(id), &etcd.endpoint(), &settings).started()
     });
@@ -90,8 +91,8 @@ async fn first_brokers_enable_authentication() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn first_broker_creates_its_user_beside_root() {
     let Some(etcd) = or_skip(Etcd::start(Release::Current).await) else { return };
-    let (data, settings) =
-        (directory(), ["etcd.login.create=true", "etcd.user=ketcd-2", "etcd.password=secret"]);
+    let data = directory();
+    let settings = ["etcd.login.create=true", "etcd.user=ketcd-2", "etcd.password=secret"];
     let broker = Broker::on_etcd(data.path(), &etcd.endpoint(), &settings).started();
     client::create_topic(&broker.bootstrap(), "a", 1, &[]).await;
     let refused = etcd.client().await.get("/ketcd/ketcd/cluster", None).await.unwrap_err();
@@ -115,7 +116,8 @@ async fn brokers_wait_for_the_restore_of_a_lost_etcd_and_enable_authentication_a
     starting.wait_for_line(from, "the start waits for an operator");
     running.wait_for_line(0, "refused the state of etcd");
     starting.freeze();
-    let (copy, endpoint) = (starting.data().display().to_string(), etcd.endpoint());
+    let copy = starting.data().display().to_string();
+    let endpoint = etcd.endpoint();
     harness::program::run(&["meta", "restore", &copy, "--yes", "--etcd", &endpoint, "--cluster", "ketcd"])
         .ok();
     harness::eventually("etcd needs a login", async || {

@@ -11,7 +11,8 @@ fn error_of_taken_port_names_its_process() {
     let data = directory();
     let mut node = Broker::dev(data.path(), &[]);
     let _taken = TcpListener::bind(node.bootstrap()).unwrap();
-    let (port, text) = (node.port(), node.fails_to_start(78));
+    let port = node.port();
+    let text = node.fails_to_start(78);
     assert!(text.contains(&format!("port {port}")), "{text}");
     assert!(text.contains(&std::process::id().to_string()), "names this process: {text}");
     assert!(text.contains("--port"), "a cure: {text}");

@@ -119,7 +119,8 @@ fn partitions_in(directory: &Path) -> Vec<i32> {
 #[tokio::test]
 async fn partitions_in_a_missing_log_directory_are_offline_until_it_is_back() {
     let (mut node, root, _data) = with_two_directories().await;
-    let (here, there) = (partitions_in(&root.join("a")), partitions_in(&root.join("b")));
+    let here = partitions_in(&root.join("a"));
+    let there = partitions_in(&root.join("b"));
     assert!(!here.is_empty() && !there.is_empty() && here.len() + there.len() == 4);
     assert!(node.stop().success());
     std::fs::rename(root.join("b"), root.join("away")).unwrap();
@@ -155,7 +156,8 @@ async fn partitions_of_a_replaced_log_directory_take_records_again() {
 #[tokio::test]
 async fn partitions_of_a_removed_log_directory_are_reported_and_take_records_again() {
     let (mut node, root, _data) = with_two_directories().await;
-    let (here, lost) = (partitions_in(&root.join("a")), partitions_in(&root.join("b")));
+    let here = partitions_in(&root.join("a"));
+    let lost = partitions_in(&root.join("b"));
     assert!(node.stop().success());
     let node = Broker::dev(&root.join("a"), &[]).started();
     for partition in &lost {

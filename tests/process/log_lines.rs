@@ -31,8 +31,8 @@ async fn client_with_many_long_names_gets_few_short_lines() {
     let address = node.bootstrap();
     let password = folder.path().join("password");
     std::fs::write(&password, "builder").unwrap();
-    let (password, admin) =
-        (password.display().to_string(), data.join("security/client/librdkafka.conf").display().to_string());
+    let password = password.display().to_string();
+    let admin = data.join("security/client/librdkafka.conf").display().to_string();
     let add = ["user", "add", "bob", "--password-file", &password];
     let (code, output) = ketcd(&[&add[..], &["--bootstrap", &address, "--command-config", &admin]].concat());
     assert_eq!(code, 0, "{output}");

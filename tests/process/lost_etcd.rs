@@ -89,7 +89,8 @@ async fn backups_are_written_checked_and_limited_in_number() {
     let place = directory();
     let node =
         Broker::on_etcd(&place.path().join("data"), &etcd.endpoint(), &["cluster.name=prod"]).started();
-    let (endpoint, backups) = (etcd.endpoint(), place.path().join("backups"));
+    let endpoint = etcd.endpoint();
+    let backups = place.path().join("backups");
     let target = backups.to_str().unwrap().to_owned();
     let backup = ["meta", "backup", &target, "--keep", "2", "--etcd", &endpoint, "--cluster", "prod"];
     for topic in ["a", "b", "c"] {
@@ -146,7 +147,8 @@ async fn brokers_are_taken_over_one_by_one() {
 
     let mut parts = Vec::new();
     for id in 1..=3 {
-        let (old, new) = (path("old", id), path("new", id));
+        let old = path("old", id);
+        let new = path("new", id);
         let (code, text) =
             ketcd(&["adopt", old.to_str().unwrap(), "--data", new.to_str().unwrap(), "--part", "--yes"]);
         assert_eq!(code, 0, "{text}");

@@ -99,7 +99,8 @@ async fn development_broker_keeps_topics_records_and_groups_in_new_cluster() {
 async fn copy_does_not_overwrite_another_cluster() {
     let Some(etcd) = or_skip(Etcd::start(Release::Current).await) else { return };
     let place = directory();
-    let (data, other) = (place.path().join("a"), place.path().join("b"));
+    let data = place.path().join("a");
+    let other = place.path().join("b");
     assert!(Broker::dev_with_defaults(&data, &[]).started().stop().success());
     assert!(Broker::on_etcd(&other, &etcd.endpoint(), &["cluster.name=prod"]).started().stop().success());
     let copy =

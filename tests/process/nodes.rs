@@ -68,7 +68,8 @@ fn cluster_of_three_nodes_serves_after_one_is_killed() {
     let data = directory();
     let mut cluster = Cluster::start(data.path());
     assert_eq!(cluster.brokers(), 3);
-    let (first, second) = (cluster.node(1), cluster.node(2));
+    let first = cluster.node(1);
+    let second = cluster.node(2);
     let (code, text) = ketcd(&["topic", "create", "t", "-p", "3", "-b", &second]);
     assert_eq!(code, 0, "{text}");
     assert!(text.contains("replication factor 3"), "the nodes' default: {text}");

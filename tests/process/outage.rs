@@ -80,9 +80,11 @@ struct Traffic {
 impl Traffic {
     async fn start(bootstrap: &str, topic: &'static str) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
-        let (produced, consumed) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
+        let produced = Arc::new(AtomicU64::new(0));
+        let consumed = Arc::new(AtomicU64::new(0));
         let mut producer = Producer::new(bootstrap, topic, 0, 5_000).await;
-        let (stopped, count) = (Arc::clone(&stop), Arc::clone(&produced));
+        let stopped = Arc::clone(&stop);
+        let count = Arc::clone(&produced);
         let producer = tokio::spawn(async move {
             while !stopped.load(Ordering::Relaxed) {
                 producer.send(2).await;
@@ -91,7 +93,9 @@ impl Traffic {
             }
             producer
         });
-        let (stopped, count, sent) = (Arc::clone(&stop), Arc::clone(&consumed), Arc::clone(&produced));
+        let stopped = Arc::clone(&stop);
+        let count = Arc::clone(&consumed);
+        let sent = Arc::clone(&produced);
         let mut peer = client::connect(bootstrap).await;
         let consumer = tokio::spawn(async move {
             let mut all: Vec<client::NumberedRecord> = Vec::new();

@@ -75,7 +75,8 @@ async fn stop_without_etcd_is_clean_and_limited_in_time() {
 async fn start_with_data_of_another_cluster_fails() {
     let Some(own) = or_skip(Etcd::start(Release::Current).await) else { return };
     let other = Etcd::start(Release::Current).await.unwrap();
-    let (data, others) = (directory(), directory());
+    let data = directory();
+    let others = directory();
     let mut node = Broker::on_etcd(data.path(), &own.endpoint(), &["node.id=1"]).started();
     assert!(node.stop().success());
     // First an empty etcd, then one with another cluster.

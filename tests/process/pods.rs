@@ -58,7 +58,8 @@ fn mount(volume: &Path, version: &str, address: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn running_broker_advertises_new_address_of_load_balancer() {
-    let (data, volume) = (directory(), directory());
+    let data = directory();
+    let volume = directory();
     let ports = Ports::reserve();
     let port = ports.first();
     let set = |setting: String| ["--set".to_owned(), setting];

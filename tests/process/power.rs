@@ -17,7 +17,8 @@ async fn after_power_failures(configs: &[(&str, &str)]) -> Option<[Vec<NumberedR
     let mut node = Broker::dev_with_defaults(&folder.path().join("disk/data"), &[]).started();
     let bootstrap = node.bootstrap();
     client::create_topic(&bootstrap, "t", 1, configs).await;
-    let (mut left, mut markers) = ([Vec::new(), Vec::new()], Vec::new());
+    let mut left = [Vec::new(), Vec::new()];
+    let mut markers = Vec::new();
     for found in &mut left {
         // A new producer each time, because the last batch of the previous one may be lost.
         let mut producer = Producer::new(&bootstrap, "t", 0, 500).await;

@@ -241,7 +241,8 @@ pub async fn write_answers(release: &Release, program: &Path) {
 #[tokio::test]
 async fn apis_fields_routes_and_metrics_of_every_release_exist() {
     for release in Release::all() {
-        let (broker, released) = (release.open(), Interface::read(&release.file(ANSWERS)));
+        let broker = release.open();
+        let released = Interface::read(&release.file(ANSWERS));
         // Some figures appear only after the first measurement, or when a coordinator has loaded its partitions.
         eventually("nothing of the release is missing", async || {
             answers(&program::path(), &broker).await.includes(&released)

@@ -73,7 +73,8 @@ pub async fn write_journal(release: &Release, program: &Path) {
     let topics = (0..MANY_TOPICS).map(|number| new_topic(&format!("early-{number}"), 1, 1, &[]));
     let create = CreateTopicsRequest::default().with_timeout_ms(60_000).with_topics(topics.collect());
     connect(&broker.bootstrap()).await.call(&create).await.unwrap();
-    let (copy, journal) = (data.path().join(COPY), data.path().join(JOURNAL));
+    let copy = data.path().join(COPY);
+    let journal = data.path().join(JOURNAL);
     eventually_blocking("the copy has all topics", || {
         let checked = program::run(&["meta", "restore", copy.to_str().unwrap()]);
         (checked.stdout + &checked.stderr).contains(&format!(" {MANY_TOPICS} topics")) && !journal.exists()

@@ -30,7 +30,8 @@ const READ_COMPACTED: &str = r"topic consume compacted --from start -e -f %o:%k:
 
 /// The three records of the batch with this number, as `ketcd topic consume -o json` prints them. Batches are an hour apart.
 fn records_of_batch(number: usize) -> [Value; 3] {
-    let (codec, number) = (CODECS[number].0, i64::try_from(number).unwrap());
+    let codec = CODECS[number].0;
+    let number = i64::try_from(number).unwrap();
     let record = |index: i64, key: Value, value: Value, headers: Value| {
         json!({"topic": "records", "partition": 0, "offset": 3 * number + index, "timestamp": FIRST_TIMESTAMP + number * HOUR_MS + index,
             "timestamp_type": "CreateTime", "key": key, "value": value, "headers": headers})
@@ -104,8 +105,8 @@ async fn records_are_read_as_they_were_written_and_writing_continues() {
         let mut peer = connect(&broker.bootstrap()).await;
         for (number, (_, codec)) in CODECS.into_iter().enumerate() {
             let middle = &records_of_batch(number)[1];
-            let (timestamp, offset) =
-                (middle["timestamp"].as_i64().unwrap(), middle["offset"].as_i64().unwrap());
+            let timestamp = middle["timestamp"].as_i64().unwrap();
+            let offset = middle["offset"].as_i64().unwrap();
             assert_eq!(list_offset(&mut peer, "records", 0, timestamp).await, (0, timestamp, offset, 0));
             let fetched = fetch(&mut peer, "records", 0, offset).await.records.unwrap();
             let (header, _) = batch::split(&fetched).next().unwrap().unwrap();

@@ -58,7 +58,8 @@ fn every_api_and_version_round_trips_through_guard_and_codec() {
 
 #[test]
 fn every_truncation_of_a_valid_body_is_refused() {
-    let (seeds, mut cases) = (seeds(4), 0);
+    let seeds = seeds(4);
+    let mut cases = 0;
     for (api, version) in each_version() {
         for &seed in &seeds {
             let body = Bytes::from(Sample::random(api, version, seed, Tags::Known).bytes);
@@ -96,7 +97,9 @@ fn bytes_after_the_last_field_are_counted_not_refused() {
 
 #[test]
 fn hostile_counts_and_lengths_never_allocate_more_than_body_size_allows() {
-    let (seeds, mut cases, mut refused) = (seeds(TAGS.len()), 0, 0);
+    let seeds = seeds(TAGS.len());
+    let mut cases = 0;
+    let mut refused = 0;
     for (api, version) in each_version() {
         for (&seed, tags) in seeds.iter().zip(TAGS) {
             let sample = Sample::random(api, version, seed, tags);

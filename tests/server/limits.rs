@@ -123,7 +123,8 @@ fn incomplete_frames_that_exhaust_the_budget_are_dropped() {
     let half_sent = request(1, ECHO, 0, 20 << 20);
     let hostile: Vec<_> = (0..4).map(|_| running.connect()).collect();
     for client in &hostile {
-        let (mut sender, part) = (client.0.try_clone().unwrap(), half_sent[..15 << 20].to_vec());
+        let mut sender = client.0.try_clone().unwrap();
+        let part = half_sent[..15 << 20].to_vec();
         // The server stops reading some of them.
         std::thread::spawn(move || sender.write_all(&part));
     }
@@ -234,7 +235,9 @@ fn only_idle_connections_are_closed_after_timeout() {
     eventually_blocking("two connections outlive an idle one", || {
         let running = start(ServerOptions { idle_timeout: IDLE, ..options() });
         let mut deadline = Instant::now() + IDLE;
-        let (mut idle, mut waiting, mut busy) = (running.connect(), running.connect(), running.connect());
+        let mut idle = running.connect();
+        let mut waiting = running.connect();
+        let mut busy = running.connect();
         waiting.0.write_all(&request(1, GATED, 0, 0)).ok();
         eventually_blocking("it waits", || running.service.calls() == 1 || Instant::now() >= deadline);
         if running.service.calls() == 0 {

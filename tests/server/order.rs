@@ -11,7 +11,8 @@ use crate::server::service::{
 #[test]
 fn responses_keep_request_order_under_random_delays() {
     let running = start(options());
-    let (running, mut seeds) = (&running, Random::new(harness::seed()));
+    let running = &running;
+    let mut seeds = Random::new(harness::seed());
     std::thread::scope(|scope| {
         for _ in 0..4 {
             let mut random = Random::new(seeds.next());
@@ -46,7 +47,8 @@ fn next_request_starts_before_the_first_has_its_response() {
 #[test]
 fn exclusive_request_runs_alone_on_its_connection() {
     let running = start(options());
-    let (mut client, mut other) = (running.connect(), running.connect());
+    let mut client = running.connect();
+    let mut other = running.connect();
     let requests = [
         request(0, GATED, 0, 0),
         request(1, GATED_EXCLUSIVE, 0, 0),

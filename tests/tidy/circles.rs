@@ -26,7 +26,8 @@ fn imports(sources: &[Source]) -> Imports {
         for used in source.paths_used() {
             // The two modules that lie side by side.
             let Some(at) = own.iter().zip(&used).position(|(own, used)| own != used) else { continue };
-            let (from, to) = (own[..=at].join("/"), used[..=at].join("/"));
+            let from = own[..=at].join("/");
+            let to = used[..=at].join("/");
             if folders.contains(from.as_str()) && folders.contains(to.as_str()) {
                 imports.entry(from).or_default().insert(to, source.path.clone());
             }
@@ -36,7 +37,8 @@ fn imports(sources: &[Source]) -> Imports {
 }
 
 fn reaches(imports: &Imports, start: &String, goal: &String) -> bool {
-    let (mut seen, mut next) = (BTreeSet::new(), vec![start]);
+    let mut seen = BTreeSet::new();
+    let mut next = vec![start];
     while let Some(folder) = next.pop() {
         next.extend(imports.get(folder).into_iter().flat_map(BTreeMap::keys).filter(|to| seen.insert(*to)));
     }

@@ -48,7 +48,8 @@ const TESTS: &[(&str, &str)] = &[
 pub fn broken(sources: &[Source]) -> Vec<String> {
     let rules = listed_rules(sources);
     let bugs: BTreeSet<String> = variants(sources, MUTATIONS).iter().map(|bug| rule_at_start(bug)).collect();
-    let (mut cited, mut cited_by_tests) = (BTreeSet::new(), BTreeSet::new());
+    let mut cited = BTreeSet::new();
+    let mut cited_by_tests = BTreeSet::new();
     let mut broken = Vec::new();
     for source in
         sources.iter().filter(|source| source.path != RULES && !source.path.starts_with("tests/tidy"))

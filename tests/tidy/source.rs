@@ -72,7 +72,8 @@ impl Source {
     pub fn debug_fields(&self) -> Vec<(usize, &str)> {
         let mut fields = Vec::new();
         for (at, _) in self.code.match_indices('?').filter(|(at, _)| !self.is_test(*at)) {
-            let (before, after) = (&self.code[..at], &self.code[at + 1..]);
+            let before = &self.code[..at];
+            let after = &self.code[at + 1..];
             let name = &after[..after.find(|c| !is_word(c)).unwrap_or(after.len())];
             // The operator `?` follows an expression without a space.
             let is_field = before.ends_with([' ', '\n', '(']) && !name.is_empty() && name != "Sized";
@@ -120,7 +121,8 @@ impl Source {
     /// What the code outside of tests names with `crate::` or `super::`, in the form of [`Source::module`].
     pub fn paths_used(&self) -> impl Iterator<Item = Vec<&str>> {
         self.paths.iter().filter(|(at, _)| !self.is_test(*at)).filter_map(|(_, path)| {
-            let (mut absolute, mut segments) = (self.module(), path.split("::").peekable());
+            let mut absolute = self.module();
+            let mut segments = path.split("::").peekable();
             match *segments.peek()? {
                 "crate" => absolute.truncate(2),
                 "super" => absolute.truncate(absolute.len().saturating_sub(path.matches("super::").count())),
@@ -259,7 +261,8 @@ fn literal_or_comment_end(at: &impl Fn(usize) -> char, i: usize, end: usize) -> 
     match (at(i), at(i + 1)) {
         ('/', '/') => Some(((i..end).find(|k| at(*k) == '\n').unwrap_or(end), true)),
         ('/', '*') => {
-            let (mut depth, mut k) = (1, i + 2);
+            let mut depth = 1;
+            let mut k = i + 2;
             while k < end && depth > 0 {
                 match (at(k), at(k + 1)) {
                     ('/', '*') => (depth, k) = (depth + 1, k + 2),

@@ -134,7 +134,8 @@ fn formerly_compacted_topic_is_copied_with_its_gaps() {
         let kept = [1, 2, 6, 11, 12];
         for offset in 0..13 {
             let key = if offset < 11 && kept.contains(&offset) { offset } else { -1_i64 }.to_be_bytes();
-            let (mut batch, value) = (BatchBuilder::new(), value(offset));
+            let mut batch = BatchBuilder::new();
+            let value = value(offset);
             let record = NewRecord {
                 timestamp: now_ms(),
                 key: Some(&key),
@@ -166,7 +167,8 @@ fn large_piece_is_uploaded_in_parts_and_read_in_blocks() {
     run(1, &[], async |tiered| {
         let partition = tiered.create(&[1], &[("internal.segment.bytes", "14500000")]).await;
         tiered.bucket.treat(Action::Answer(404, "NoSuchUpload"), |call| call.kind == Kind::Part);
-        let (first_ms, padding) = (now_ms(), "x".repeat(1_000_000));
+        let first_ms = now_ms();
+        let padding = "x".repeat(1_000_000);
         for offset in 0..15 {
             partition.append(&client::batch_at(&[(first_ms + offset, &(value(offset) + &padding))])).await;
         }

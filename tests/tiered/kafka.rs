@@ -26,7 +26,8 @@ async fn until_offsets(partition: &Partition, wanted: [i64; 6]) {
 
 /// `newest_after_eviction` is the answer to ListOffsets -3 when the record with the largest timestamp, at offset 2, has left the disk.
 async fn assert_offsets(address: &str, newest_after_eviction: i64) {
-    let (partition, first_ms) = (create(address, "offsets").await, now_ms());
+    let partition = create(address, "offsets").await;
+    let first_ms = now_ms();
     let time = |offset| first_ms + if offset == 2 { 100 } else { offset };
     until_offsets(&partition, [0, 0, -1, 0, -1, -1]).await;
     partition.write_at(0..7, time).await;

@@ -105,7 +105,8 @@ impl Partition {
 
     /// The records that a consumer gets for these offsets.
     pub async fn read(&self, offsets: Range<i64>) -> Vec<ConsumedRecord> {
-        let (mut all, mut next) = (Vec::new(), offsets.start);
+        let mut all = Vec::new();
+        let mut next = offsets.start;
         while next < offsets.end {
             let records = records_of(self.until_fetched(&self.fetch_request(next)).await.records.as_ref());
             let last = records.last().unwrap().offset;

@@ -164,7 +164,8 @@ async fn assert_lookups(partition: &Partition, times: &[i64], start: usize) {
 #[test]
 fn times_span_both_tiers() {
     run(1, &[], async |tiered| {
-        let (partition, first_ms) = (tiered.create(&[1], &[]).await, now_ms());
+        let partition = tiered.create(&[1], &[]).await;
+        let first_ms = now_ms();
         let times = [10, 20, 90, 30, 70, 40, 50, 60].map(|time| first_ms + time);
         partition.write_at(0..8, |offset| times[offset as usize]).await;
         partition.until_local_start(6).await;

@@ -15,7 +15,8 @@ fn earlier_version_is_refused() {
     run(1, &[], async |tiered| {
         tiered.command(LOWER).ok();
         // The registration of a broker that does not know the feature.
-        let (mut etcd, earlier) = (tiered.cluster.etcd.client().await, format!("{PREFIX}brokers/live/2"));
+        let mut etcd = tiered.cluster.etcd.client().await;
+        let earlier = format!("{PREFIX}brokers/live/2");
         let own = etcd.get(format!("{PREFIX}brokers/live/1"), None).await.unwrap();
         let mut registration: Value = serde_json::from_slice(own.kvs()[0].value()).unwrap();
         registration["features"].as_object_mut().unwrap().remove("tiered.version").unwrap();

@@ -9,7 +9,8 @@ fn disk_that_becomes_full_at_any_write_loses_no_acknowledged_record() {
         for steps in 0.. {
             let image = Image::new(stop);
             let what = format!("{stop:?}, full after {steps} writes");
-            let (mut next, mut was_full) = (END, false);
+            let mut next = END;
+            let mut was_full = false;
             {
                 let dirs = open(&image.path).unwrap();
                 let disk = dirs.faults(0).unwrap();

@@ -85,7 +85,8 @@ fn value(offset: i64) -> Vec<u8> {
 /// Appends the record that belongs to `offset`.
 pub fn append(log: &Arc<Log>, offset: i64, epoch: i32) -> Result<i64, AppendError> {
     let mut builder = BatchBuilder::new();
-    let (timestamp, value) = (1_700_000_000_000 + offset, value(offset));
+    let timestamp = 1_700_000_000_000 + offset;
+    let value = value(offset);
     builder.push(NewRecord { timestamp, key: None, value: Some(&value), headers: &[] }).unwrap();
     let options = AppendOptions::default();
     log.append(builder.build(), LeaderEpoch(epoch), options)
@@ -167,7 +168,8 @@ impl Image {
         let dirs = open(&self.path).map_err(|error| error.to_string())?;
         let log = open_log(&dirs).map_err(|error| error.to_string())?;
         log.ready().wait_blocking().map_err(|error| error.to_string())?;
-        let (start, end) = (log.log_start_offset().get(), log.log_end_offset().get());
+        let start = log.log_start_offset().get();
+        let end = log.log_end_offset().get();
         assert!(start <= START && end <= END, "{what}: the log has offsets {start} to {end}");
         read(&log, start, what)
     }

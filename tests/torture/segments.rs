@@ -59,7 +59,8 @@ fn truncate_active_segment(step: usize) {
 fn flip_bits(cases: usize) {
     let mut random = Random::new(harness::seed());
     let mut below = |end: usize| random.below(end as u64) as usize;
-    let (mut served, mut refused) = (0, 0);
+    let mut served = 0;
+    let mut refused = 0;
     for _ in 0..cases {
         let stop = STOPS[below(2)];
         let image = Image::new(stop);
@@ -69,7 +70,8 @@ fn flip_bits(cases: usize) {
         if bytes.is_empty() {
             continue;
         }
-        let (at, bit) = (below(bytes.len()), below(8));
+        let at = below(bytes.len());
+        let bit = below(8);
         bytes[at] ^= 1 << bit;
         fs::write(image.path.join(name), bytes).unwrap();
         let what = format!("{stop:?}, bit {bit} of byte {at} of {name}");

@@ -24,8 +24,8 @@ async fn roll(cluster: &mut Cluster, load: &Load, program: &str, count: &mut Inj
 
 /// Sets the level of `ketcd.version`, or lists the features if `level` is `None`.
 fn features(cluster: &Cluster, level: Option<i32>) -> (i32, String) {
-    let (bootstrap, level) =
-        (cluster.bootstraps().join(","), level.map(|level| format!("ketcd.version={level}")));
+    let bootstrap = cluster.bootstraps().join(",");
+    let level = level.map(|level| format!("ketcd.version={level}"));
     let mut arguments = vec!["cluster", "features", "-b", &bootstrap, "-o", "plain", "--timeout", "2m"];
     arguments.extend(level.as_deref());
     ketcd(&arguments)

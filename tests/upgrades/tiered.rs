@@ -34,8 +34,10 @@ async fn until_offset(broker: &Broker, timestamp: i64, wanted: i64) {
 
 #[tokio::test]
 async fn earlier_version_is_refused_until_tiering_is_taken_back() {
-    let (folder, mut broker) = (harness::directory(), upgraded_broker());
-    let (earlier_levels, without_store) = (levels(&broker), broker.arguments.clone());
+    let folder = harness::directory();
+    let mut broker = upgraded_broker();
+    let earlier_levels = levels(&broker);
+    let without_store = broker.arguments.clone();
     let url = format!("remote.storage.url=file://{}", folder.path().display());
     broker.add_settings(&[
         &url,
@@ -58,8 +60,8 @@ async fn earlier_version_is_refused_until_tiering_is_taken_back() {
 
     if earlier_levels.iter().any(|level| level == "tiered.version=0") {
         assert!(broker.stop().success());
-        let (with_store, from) =
-            (std::mem::replace(&mut broker.arguments, without_store.clone()), broker.line_count());
+        let with_store = std::mem::replace(&mut broker.arguments, without_store.clone());
+        let from = broker.line_count();
         broker.set_program(earlier());
         assert!(!broker.serves_or_ends());
         assert!(!broker.wait().success());

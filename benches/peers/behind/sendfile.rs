@@ -71,7 +71,8 @@ impl Files {
     }
 
     fn respond(&self, socket: &TcpStream, request: &FetchRequest) {
-        let (mut left, mut parts) = (request.max_bytes as usize, Vec::new());
+        let mut left = request.max_bytes as usize;
+        let mut parts = Vec::new();
         for asked in &request.topics[0].partitions {
             let first = asked.fetch_offset as usize / self.batch_records;
             let fitting = left.min(asked.partition_max_bytes as usize) / self.batch_bytes;
@@ -99,7 +100,8 @@ impl Files {
             let sent = socket2::SockRef::from(socket).send_with_flags(&head, libc::MSG_MORE).expect("a send");
             assert_eq!(sent, head.len(), "a blocking socket takes everything");
             head.clear();
-            let (mut position, end) = (position as u64, (position + bytes) as u64);
+            let end = (position + bytes) as u64;
+            let mut position = position as u64;
             while position < end {
                 let bytes = (end - position) as usize;
                 rustix::fs::sendfile(socket, &self.files[partition as usize], Some(&mut position), bytes)

@@ -101,7 +101,8 @@ impl Responder<'_> {
     }
 
     pub fn undecodable(&self, reason: &dyn Display) -> ClientError {
-        let (address, api) = (Arc::clone(self.address), apis::name(self.api_key));
+        let address = Arc::clone(self.address);
+        let api = apis::name(self.api_key);
         ClientError::Undecodable { address, api, version: self.version, reason: reason.to_string() }
     }
 }

@@ -392,7 +392,8 @@ fn check_topic(config: &Config, dynamic: &Dynamic<'_>, diff: Diff<'_>) -> Result
     }
     let topic = config.topic_config(diff.after, dynamic);
     if topic.min_compaction_lag_ms > topic.max_compaction_lag_ms {
-        let (min, max) = (topic.min_compaction_lag_ms, topic.max_compaction_lag_ms);
+        let min = topic.min_compaction_lag_ms;
+        let max = topic.max_compaction_lag_ms;
         return Err(AlterError::contradiction("min.compaction.lag.ms", min, "max.compaction.lag.ms", max));
     }
     Ok(())
@@ -405,7 +406,8 @@ fn check_tiering(config: &Config, dynamic: &Dynamic<'_>, diff: Diff<'_>) -> Resu
     let is_tiered = |values: &BTreeMap<String, String>| {
         values.contains_key(TIERED) && config.topic_config(values, dynamic).remote_storage_enable
     };
-    let (before, after) = (is_tiered(diff.current), is_tiered(diff.after));
+    let before = is_tiered(diff.current);
+    let after = is_tiered(diff.after);
     if !before && !after {
         return Ok(());
     }

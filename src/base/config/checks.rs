@@ -137,7 +137,8 @@ fn groups(keys: &GroupConfig, settings: &Settings, problems: &mut Vec<Problem>) 
             error(&format!("group.{}", heartbeat.key), what, "a third of the session timeout or less");
         }
     }
-    let (min, max) = (keys.min_session_timeout_ms, keys.max_session_timeout_ms);
+    let min = keys.min_session_timeout_ms;
+    let max = keys.max_session_timeout_ms;
     if min > max {
         let what = format!("= {min} is more than group.max.session.timeout.ms = {max}");
         error("group.min.session.timeout.ms", what, "lower the one or raise the other");

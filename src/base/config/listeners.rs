@@ -311,7 +311,8 @@ fn inter_broker(
     protocols: &BTreeMap<String, SecurityProtocol>,
     problems: &mut Vec<Problem>,
 ) -> Option<(String, SecurityProtocol)> {
-    let (by_protocol, by_name) = ("security.inter.broker.protocol", "inter.broker.listener.name");
+    let by_protocol = "security.inter.broker.protocol";
+    let by_name = "inter.broker.listener.name";
     let protocol_of = |name: &str| protocols.get(name).copied().unwrap_or(SecurityProtocol::Plaintext);
     let names: Vec<&str> = advertised.iter().map(|endpoint| endpoint.name.as_str()).collect();
     let help = format!("advertised are {}", names.join(", "));

@@ -65,7 +65,8 @@ impl ListenerKey {
     pub fn parse(name: &str) -> Option<Self> {
         let text = name.strip_prefix(LISTENER_PREFIX)?;
         text.match_indices('.').find_map(|(dot, _)| {
-            let (listener, rest) = (text.get(..dot)?, text.get(dot + 1..)?);
+            let listener = text.get(..dot)?;
+            let rest = text.get(dot + 1..)?;
             let of_mechanism = Mechanism::ALL.into_iter().find_map(|mechanism| {
                 let prefix = mechanism.name().to_ascii_lowercase();
                 let rest =

@@ -21,7 +21,9 @@ pub async fn first_to_accept(
     // However many addresses there are, the last one still has half of the time.
     let delay = ATTEMPT_DELAY.min(timeout / 2 / u32::try_from(addresses.len().max(1)).unwrap_or(u32::MAX));
     let attempts = async {
-        let (mut untried, mut pending, mut errors) = (addresses.iter(), FuturesUnordered::new(), Vec::new());
+        let mut untried = addresses.iter();
+        let mut pending = FuturesUnordered::new();
+        let mut errors = Vec::new();
         loop {
             pending.extend(untried.next().map(|address| attempt(*address, port)));
             tokio::select! {

@@ -81,7 +81,8 @@ impl DnsCache {
             return pending.subscribe();
         }
         let result = entry.pending.insert(watch::Sender::new(None)).subscribe();
-        let (this, name) = (self.clone(), name.to_owned());
+        let this = self.clone();
+        let name = name.to_owned();
         let thread = std::thread::Builder::new().name("ketcd-look-up".to_owned());
         if let Err(error) = thread.spawn(move || this.resolve(name)) {
             entry.finish(Err(format!("no thread can be started: {error}")));

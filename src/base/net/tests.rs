@@ -49,7 +49,8 @@ impl Fixture {
 
     /// A port whose queue of connections is full drops packets, as a firewall does.
     fn drop_packets(&self, host: u8) -> impl Sized + use<> {
-        let (socket, address) = (TcpSocket::new_v4().unwrap(), self.at(host));
+        let socket = TcpSocket::new_v4().unwrap();
+        let address = self.at(host);
         socket.set_reuseaddr(true).and_then(|()| socket.bind(address)).unwrap();
         let listener = socket.listen(0).unwrap();
         let connect = || std::net::TcpStream::connect_timeout(&address, Duration::from_millis(50)).ok();

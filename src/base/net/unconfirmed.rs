@@ -27,7 +27,9 @@ pub struct UnconfirmedAddress {
 
 impl UnconfirmedAddress {
     pub(super) fn new(names: &DnsCache, name: &str, answer: &Arc<[SocketAddr]>, ip: IpAddr) -> Self {
-        let (names, name, answer) = (names.clone(), name.to_owned(), Arc::clone(answer));
+        let names = names.clone();
+        let name = name.to_owned();
+        let answer = Arc::clone(answer);
         Self { names, name, answer, ip, next_look_up: tokio::time::Instant::now() }
     }
 

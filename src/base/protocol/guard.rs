@@ -109,7 +109,8 @@ impl Counts {
     }
 
     fn field(&mut self, reader: &mut Reader<'_>, field: &'static Field) -> Result<(), DecodeError> {
-        let (name, version) = (field.name, reader.version);
+        let name = field.name;
+        let version = reader.version;
         let nullable = || field.nullable.contain(version);
         match field.kind {
             Kind::Fixed(bytes) => reader.skip(bytes, name),

@@ -200,7 +200,8 @@ impl AccessConfig {
         if self.superusers.contains(client.principal) {
             return true;
         }
-        let (mut is_allowed, mut has_rules) = (false, false);
+        let mut is_allowed = false;
+        let mut has_rules = false;
         for entries in matching(acls, kind, name) {
             has_rules = true;
             for entry in entries.iter().filter(|entry| entry.is_for(client)) {

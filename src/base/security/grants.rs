@@ -44,7 +44,9 @@ mod tests {
 
     #[test]
     fn grants_end_with_a_change_of_the_acls() {
-        let (grants, before, after) = (Grants::default(), Arc::<Acls>::default(), Arc::<Acls>::default());
+        let grants = Grants::default();
+        let before = Arc::<Acls>::default();
+        let after = Arc::<Acls>::default();
         let has = |acls, name| grants.has(acls, Operation::Read, ResourceType::Topic, name);
         grants.add(&before, Operation::Read, ResourceType::Topic, "a");
         assert!(has(&before, "a") && !has(&before, "b") && !has(&after, "a"));

@@ -80,7 +80,8 @@ extern "C" fn handle(_signal: libc::c_int, info: *mut libc::siginfo_t, _context:
 
 /// Replaces the target's map by empty memory if `address` is in it, so that the copy can end.
 fn replace(target: &Target, address: usize) -> bool {
-    let (start, length) = (target.start.load(Ordering::Relaxed), target.length.load(Ordering::Relaxed));
+    let start = target.start.load(Ordering::Relaxed);
+    let length = target.length.load(Ordering::Relaxed);
     if !(start..start + length).contains(&address) {
         return false;
     }

@@ -238,7 +238,8 @@ fn traffic(scrape: &mut Scrape<'_>) {
 }
 
 fn own_process(scrape: &mut Scrape<'_>) {
-    let (usage, handles) = (process::usage(None), process::handles());
+    let usage = process::usage(None);
+    let handles = process::handles();
     let sample = |number: Option<u64>| number.map(|number| ([], number as f64));
     let used = |value: fn(Usage) -> u64| sample(usage.map(value));
     report! { scrape =>

@@ -150,7 +150,8 @@ mod tests {
 
     #[test]
     fn this_process_has_memory_files_and_threads() {
-        let (usage, handles) = (usage(None).unwrap(), handles());
+        let usage = usage(None).unwrap();
+        let handles = handles();
         assert!(usage.resident_bytes > 1 << 20);
         assert!(handles.files.unwrap() >= 3);
         assert!(usage.threads >= 1);

@@ -106,7 +106,8 @@ mod tests {
 
     #[test]
     fn records_wait_until_the_rate_allows_for_sent_bytes() {
-        let (throttle, burst) = (SharedThrottle::default(), Duration::from_secs(10));
+        let throttle = SharedThrottle::default();
+        let burst = Duration::from_secs(10);
         let add = |bytes, seconds| throttle.add(bytes, Some(burst), Duration::from_secs(seconds));
         assert_eq!(add(1 << 40, 0), Duration::ZERO, "without a limit");
         throttle.set_rate(0.0);
@@ -120,7 +121,8 @@ mod tests {
 
     #[test]
     fn client_may_use_burst_at_once_and_then_pauses() {
-        let (mut usage, burst) = (Throttle::default(), Duration::from_secs(10));
+        let mut usage = Throttle::default();
+        let burst = Duration::from_secs(10);
         let at = |seconds: u64| Duration::from_secs(100 + seconds);
         assert_eq!(usage.add_with_burst(1000.0, 100.0, burst, at(0)), Duration::ZERO);
         assert_eq!(usage.add_with_burst(100.0, 100.0, burst, at(0)), Duration::from_secs(1));

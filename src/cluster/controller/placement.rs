@@ -89,7 +89,8 @@ impl<'c> Round<'c> {
     /// Adds brokers to `current` until there are `replicas` or none is left. It begins at position `place`, and prefers brokers of unused
     /// racks, then those of the least used nodes.
     pub fn fill(&self, current: &[Candidate], replicas: usize, place: usize) -> Vec<BrokerId> {
-        let (order, mut chosen) = (self.order_from(place), current.iter().collect::<Vec<_>>());
+        let order = self.order_from(place);
+        let mut chosen = current.iter().collect::<Vec<_>>();
         while chosen.len() < replicas {
             let used = || chosen.iter().map(|one| &one.location);
             let free = order.iter().filter(|candidate| chosen.iter().all(|one| one.id != candidate.id));
@@ -103,7 +104,8 @@ impl<'c> Round<'c> {
     }
 
     fn order_from(&self, place: usize) -> Vec<&'c Candidate> {
-        let (mut order, brokers) = (self.0.clone(), self.0.len());
+        let mut order = self.0.clone();
+        let brokers = self.0.len();
         order.rotate_left(place.checked_rem(brokers).unwrap_or(0));
         // After each round the followers shift by one, so that the partitions led by one broker do not all have the same follower.
         if let [_, followers @ ..] = order.as_mut_slice()

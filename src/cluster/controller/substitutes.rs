@@ -24,7 +24,8 @@ pub fn displaced(
     target: Option<&[BrokerId]>,
     is_unasked: impl Fn(BrokerId) -> bool,
 ) -> Option<Box<OriginalAssignment>> {
-    let (original, present) = (original_replicas(before), target_replicas(before));
+    let original = original_replicas(before);
+    let present = target_replicas(before);
     let mut substitutes: BTreeSet<_> =
         before.substitutes(&original).chain(before.substitutes(&present)).collect();
     let target = target.unwrap_or(&present);

@@ -173,7 +173,8 @@ impl Writer {
             return;
         }
         let now = self.clock.elapsed();
-        let (mut records, mut responses) = (Vec::new(), Vec::with_capacity(batch.len()));
+        let mut records = Vec::new();
+        let mut responses = Vec::with_capacity(batch.len());
         let revision = {
             let mut store = self.state.write();
             for write in batch {

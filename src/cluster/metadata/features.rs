@@ -374,8 +374,8 @@ mod tests {
     fn level_of_versions_without_transactions_needs_unsafe_downgrade_after_transactions() {
         let mut image = image(2, &[Some(Levels(1, 2))]);
         assert_eq!(refusal(&image, KETCD_VERSION, 1, Direction::Downgrade), None);
-        let (id, name) =
-            (TopicId::new(uuid::Uuid::from_u128(1)).unwrap(), TopicName::new("__transaction_state").unwrap());
+        let id = TopicId::new(uuid::Uuid::from_u128(1)).unwrap();
+        let name = TopicName::new("__transaction_state").unwrap();
         image.topic_names.insert(name.clone(), id);
         let topic = TopicImage { id, name, mod_revision: 1, deleting: false, partitions: Vec::new() };
         image.topics.insert(id, Arc::new(topic));

@@ -195,7 +195,8 @@ impl Metadata {
     pub fn try_next_producer_id(&self) -> Option<ProducerId> {
         let (id, fetch) = self.0.producer_ids.take(self.image().position().restore());
         if let Some(fetch) = fetch {
-            let (ids, context) = (Arc::clone(&self.0.producer_ids), self.0.context.clone());
+            let ids = Arc::clone(&self.0.producer_ids);
+            let context = self.0.context.clone();
             task::spawn_on(&self.0.runtime, async move {
                 if let Err(error) = ids.refill(&context, fetch).await {
                     debug!(%error, "no new block of producer ids");
@@ -211,7 +212,8 @@ impl Metadata {
             if let Some(id) = self.try_next_producer_id() {
                 return Ok(id);
             }
-            let (ids, context) = (Arc::clone(&self.0.producer_ids), self.0.context.clone());
+            let ids = Arc::clone(&self.0.producer_ids);
+            let context = self.0.context.clone();
             let fetch = Arc::clone(&ids.fetch).lock_owned().await;
             self.run(async move { ids.refill(&context, fetch).await }).await??;
         }

@@ -210,7 +210,8 @@ mod tests {
     #[test]
     fn copy_of_the_directory_has_no_lease() {
         let directory = support::directory();
-        let (original, copy) = (directory.path().join("a"), directory.path().join("b"));
+        let original = directory.path().join("a");
+        let copy = directory.path().join("b");
         let file = StateFile::open(&original).unwrap();
         file.update(|state| (state.lease, state.highest_revision) = (7, 9)).unwrap();
         std::fs::create_dir(&copy).unwrap();

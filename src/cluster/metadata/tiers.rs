@@ -230,7 +230,8 @@ mod tests {
 
     #[test]
     fn late_note_of_an_earlier_backup_changes_nothing() {
-        let (mut entries, at) = (Entries::new(), |revision| Position { revision, ..Position::default() });
+        let mut entries = Entries::new();
+        let at = |revision| Position { revision, ..Position::default() };
         for revision in [8, 10, 9] {
             note_backup(&mut entries, at(revision));
         }

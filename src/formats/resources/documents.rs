@@ -224,7 +224,8 @@ impl<'de, T: StrimziName> Deserialize<'de> for StrimziEnum<T> {
 
 /// Reads a document, and the paths of its fields that are known to have no use here.
 pub fn read<S: DeserializeOwned>(document: &Value) -> Result<(Document<S>, Vec<String>), String> {
-    let (mut document, mut unread) = (document.clone(), Vec::new());
+    let mut document = document.clone();
+    let mut unread = Vec::new();
     unquote_numbers(&mut document);
     let mut note = |path: serde_ignored::Path<'_>| unread.push(fields::path_of(&path));
     let read = serde_path_to_error::deserialize(serde_ignored::Deserializer::new(&document, &mut note));

@@ -81,7 +81,8 @@ fn misplaced(path: &[String]) -> String {
 }
 
 fn unknown(path: &[String]) -> String {
-    let (name, whole) = (path.last().map_or("", String::as_str), path.join("."));
+    let name = path.last().map_or("", String::as_str);
+    let whole = path.join(".");
     if FIELDS.split(' ').any(|field| field == name) || name.contains('/') {
         return misplaced(path);
     }

@@ -343,7 +343,8 @@ impl Plan {
         new: &BTreeMap<String, f64>,
     ) {
         for name in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
-            let (old, new) = (old.get(name).copied(), new.get(name).copied());
+            let old = old.get(name).copied();
+            let new = new.get(name).copied();
             if old != new {
                 let step = Step::Quota(entity.clone(), name.clone(), new);
                 self.changes.push(Change::of_value(subject::quota(entity, name), old, new, step));

@@ -11,8 +11,10 @@ use crate::client::admin::configs::Resource;
 impl Plan {
     /// Adds the removal of what `owner` has made or taken over and no owner lists. What stays although it has made it gets a note.
     pub(super) fn prune(&mut self, wanted: &Desired, present: &Current, owner: &str, owners: &Owners) {
-        let (listed, identities) = (listings(wanted, present), identities(present));
-        let (mut replaced, mut of_others) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        let listed = listings(wanted, present);
+        let identities = identities(present);
+        let mut replaced = Vec::new();
+        let mut of_others = BTreeMap::<_, Vec<_>>::new();
         for change in removals(wanted, present).into_iter().filter(|it| !listed.contains_key(&it.subject)) {
             let Some(identity) = identities.get(&change.subject) else { continue };
             match owners.verdict(owner, &change.subject, identity) {

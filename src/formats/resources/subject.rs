@@ -16,7 +16,8 @@ pub fn user(name: &str) -> String {
 pub fn rule((resource, entry): &Acl) -> String {
     let prefix = if resource.pattern == PatternType::Prefixed { " with prefix" } else { "" };
     let host = if entry.host == ANY { String::new() } else { format!(" from {}", entry.host) };
-    let (permission, kind) = (entry.permission.word(), resource.kind.word());
+    let permission = entry.permission.word();
+    let kind = resource.kind.word();
     format!(
         "rule for {}, {permission} {} on {kind}{prefix} {}{host}",
         entry.principal, entry.operation, resource.name

@@ -127,7 +127,8 @@ impl<'de> Visitor<'de> for ParsedVisitor {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut access: A) -> Result<Parsed, A::Error> {
-        let (mut items, mut duplicates) = (Vec::new(), Vec::new());
+        let mut items = Vec::new();
+        let mut duplicates = Vec::new();
         while let Some(item) = access.next_element::<Parsed>()? {
             items.push(item.below(&items.len(), &mut duplicates));
         }
@@ -135,7 +136,8 @@ impl<'de> Visitor<'de> for ParsedVisitor {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut access: A) -> Result<Parsed, A::Error> {
-        let (mut fields, mut duplicates) = (Map::new(), Vec::new());
+        let mut fields = Map::new();
+        let mut duplicates = Vec::new();
         while let Some((key, field)) = access.next_entry::<String, Parsed>()? {
             if fields.contains_key(&key) {
                 duplicates.push(Duplicate { path: vec![key], value: field.value });

@@ -74,7 +74,8 @@ impl JsonWriter {
 
     /// Copies JSON without its white space. Parsing it into values would change the order of fields and round numbers.
     pub fn compact(&mut self, json: &[u8]) -> Result<()> {
-        let (mut is_in_string, mut is_escaped) = (false, false);
+        let mut is_in_string = false;
+        let mut is_escaped = false;
         for byte in serde_json::from_slice::<&RawValue>(json)?.get().bytes() {
             match byte {
                 _ if is_escaped => is_escaped = false,

@@ -137,7 +137,8 @@ struct ConnectionPool {
 
 impl ConnectionPool {
     fn take(&self, to: Registered) -> Option<BrokerConn> {
-        let (mut idle, here) = (self.idle.lock(), Handle::current().id());
+        let mut idle = self.idle.lock();
+        let here = Handle::current().id();
         let idle = idle.get_mut(&to)?;
         Some(idle.remove(idle.iter().rposition(|(runtime, _)| *runtime == here)?).1)
     }
@@ -219,7 +220,8 @@ impl<R: Request<Response: Send> + Sync> BrokerRequest for ReplicatedWrite<R> {
 /// Returns the address at which other brokers reach `broker`.
 pub(super) fn address_of(broker: &BrokerImage, listener: Option<&str>) -> Option<String> {
     let endpoint = broker.inter_broker_endpoint(listener)?;
-    let (host, port) = (&endpoint.host, endpoint.port);
+    let host = &endpoint.host;
+    let port = endpoint.port;
     Some(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
 }
 
@@ -254,7 +256,8 @@ mod tests {
         let [own, other] =
             [(); 2].map(|()| runtime::Builder::new_current_thread().enable_all().build().unwrap());
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let (links, address) = (ConnectionPool::default(), listener.local_addr().unwrap().to_string());
+        let links = ConnectionPool::default();
+        let address = listener.local_addr().unwrap().to_string();
         own.block_on(async {
             let peer = BrokerConn::connect_bare(&ClientSecurity::default(), &address, "test", TIMEOUT).await;
             links.put_back(TO, peer.unwrap());

@@ -76,7 +76,8 @@ impl StrayLogs {
 
     /// The logs of this broker whose topic is not in etcd, and that stay until an operator decides.
     pub fn strays(&self) -> Vec<Stray> {
-        let (mut strays, image) = (self.including_deleted(), self.cx.image());
+        let mut strays = self.including_deleted();
+        let image = self.cx.image();
         // A log with the id of a topic in use waits for an election ([`crate::broker::election::after_restore`]). A deletion of that id would delete the topic.
         strays.retain(|stray| stray.topic_id.is_none_or(|id| !image.topics.contains_key(&id)));
         strays.retain(|stray| stray.set_aside.is_none());

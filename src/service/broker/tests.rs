@@ -115,7 +115,8 @@ fn filled_log(fixture: &Fixture) -> Arc<Log> {
 fn leader_of(log: Arc<Log>) -> Arc<Partition> {
     let world = World::with(&[1, 2], |state| state.leader_epoch = LeaderEpoch(1));
     let partition = Partition::new(log.partition().clone(), topic(), log, Clock::manual(NOW), Arc::default());
-    let (state, me) = (Arc::clone(world.state()), world.me(1));
+    let state = Arc::clone(world.state());
+    let me = world.me(1);
     partition.apply(&Applied { state, image: Arc::new(world.image), me, rules: rules(1) });
     partition.ready().wait_blocking().unwrap();
     partition

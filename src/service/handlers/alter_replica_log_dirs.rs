@@ -24,7 +24,8 @@ impl AsyncApi for AlterReplicaLogDirsRequest {
 
     async fn handle(self, context: RequestContext, access: Access) -> Self::Response {
         let allowed = access.cluster(Operation::Alter);
-        let (mut results, mut begun) = (Vec::new(), Vec::new());
+        let mut results = Vec::new();
+        let mut begun = Vec::new();
         for directory in &self.dirs {
             for topic in &directory.topics {
                 let partitions = topic.partitions.iter().map(|index| {
@@ -60,7 +61,8 @@ fn move_log(
     let broker = &context.broker;
     broker.cx.log_dirs.move_log(&partition, directory).map_err(|error| {
         if let Some(kept_back) = context.may_log() {
-            let (directory, error) = (directory.to_string_lossy(), error.to_string());
+            let directory = directory.to_string_lossy();
+            let error = error.to_string();
             let [directory, error] = [&*directory, &error].map(|text| shortened(text, LOGGED_CHARS_MAX));
             info!(%partition, %directory, %error, kept_back, "move of a log refused");
         }

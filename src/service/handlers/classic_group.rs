@@ -31,7 +31,8 @@ impl Api for JoinGroup {
         self.fresh_member = fresh_member(&context, self.instance.as_deref());
         self.must_know_member = version >= 4;
         self.can_skip_assignment = version >= 9;
-        let (group, member) = (self.group.clone(), self.member.clone());
+        let group = self.group.clone();
+        let member = self.member.clone();
         let allowed = access.group(Operation::Read, &group);
         let refused = |error| JoinGroupResponse::refused(error, member);
         let joined = ask_coordinator(&context, allowed, &group, self, refused);

@@ -58,7 +58,8 @@ async fn alter(
         if validate_only {
             return changed(&entity, &BTreeMap::new(), &entry.ops).map(drop);
         }
-        let (of, changes) = (entity.clone(), entry.ops.clone());
+        let of = entity.clone();
+        let changes = entry.ops.clone();
         let change = move |current: &BTreeMap<String, String>| changed(&of, current, &changes);
         context.broker.auth.alter_quotas(entity, change, &context.who()).await
     };
@@ -103,7 +104,8 @@ impl Api for DescribeClientQuotasRequest {
 
     fn handle(self, context: RequestContext, access: Access) -> MaybeFuture<Self::Response> {
         let response = DescribeClientQuotasResponse::default().with_error_message(None);
-        let (components, strict) = (&self.components, self.strict);
+        let components = &self.components;
+        let strict = self.strict;
         let denied = access.cluster(Operation::DescribeConfigs).err().map(ApiError::from);
         if let Some(error) = denied.or_else(|| components.iter().find_map(invalid)) {
             let response = response.with_entries(None).with_error_message(error.text());

@@ -27,7 +27,8 @@ impl AsyncApi for CreatePartitionsRequest {
         let repeated = repeated(self.topics.iter().map(|topic| topic.name.clone()));
         let mut mutations = MutationQuota::new(&context, FIRST_VERSION_WITH_QUOTAS);
         let image = context.broker.image();
-        let (timeout, validate_only) = (timeout(self.timeout_ms), self.validate_only);
+        let timeout = timeout(self.timeout_ms);
+        let validate_only = self.validate_only;
         let created = self.topics.into_iter().map(|topic| {
             let existing = image.topic(&topic.name).map_or(0, |topic| topic.partitions.len());
             let partitions = usize::try_from(topic.count).unwrap_or(0).saturating_sub(existing);
@@ -53,7 +54,8 @@ async fn create(
     let added = topic.assignments.map(|assignments| assignments.into_iter().map(replicas).collect());
     let created = async {
         admitted?;
-        let (name, who) = (&topic.name, context.who());
+        let name = &topic.name;
+        let who = context.who();
         context.broker.admin.create_partitions(name, topic.count, added, validate_only, timeout, &who).await
     };
     let outcome = created.await;

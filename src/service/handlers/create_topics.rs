@@ -35,7 +35,8 @@ impl AsyncApi for CreateTopicsRequest {
     async fn handle(self, context: RequestContext, access: Access) -> Self::Response {
         let repeated = repeated(self.topics.iter().map(|topic| topic.name.clone()));
         let mut mutations = MutationQuota::new(&context, FIRST_VERSION_WITH_QUOTAS);
-        let (timeout, validate_only) = (timeout(self.timeout_ms), self.validate_only);
+        let timeout = timeout(self.timeout_ms);
+        let validate_only = self.validate_only;
         let are_many = self.topics.len() > LOGGED_ONE_BY_ONE && !validate_only;
         let created = self.topics.into_iter().map(|topic| {
             let partitions = if validate_only { 0 } else { partitions(&context, &topic) };

@@ -96,7 +96,8 @@ async fn create(
         return Err(ErrorCode::InvalidPrincipalType);
     }
     let broker = &context.broker;
-    let (now_ms, who) = (broker.cx.clock.now_ms(), context.who());
+    let now_ms = broker.cx.clock.now_ms();
+    let who = context.who();
     // Expired tokens are deleted only when new ones are created, because only then their space matters.
     broker.auth.delete_expired_tokens().await.map_err(|error| of_metadata(&error))?;
     let own = broker.auth.tokens().iter().filter(|token| token.requester == requester).count();

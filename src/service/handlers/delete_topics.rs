@@ -32,7 +32,8 @@ impl AsyncApi for DeleteTopicsRequest {
         let all: Vec<_> = self.topics.into_iter().chain(named).collect();
         let repeated = repeated(all.iter().map(|topic| (topic.name.clone(), topic.topic_id)));
         let are_many = all.len() > LOGGED_ONE_BY_ONE;
-        let (timeout, who) = (timeout(self.timeout_ms), context.who());
+        let timeout = timeout(self.timeout_ms);
+        let who = context.who();
         let request = Deletions { timeout, who, are_many, ..Deletions::default() };
         let mut mutations = MutationQuota::new(&context, FIRST_VERSION_WITH_QUOTAS);
         let image = context.broker.image();

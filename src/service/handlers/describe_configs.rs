@@ -40,7 +40,8 @@ impl AsyncApi for DescribeConfigsRequest {
     async fn handle(mut self, context: RequestContext, access: Access) -> Self::Response {
         keep_first(&mut self.resources, |one| (one.resource_type, one.resource_name.clone()));
         let reports = reports(&context, &access, &self.resources).await;
-        let (synonyms, documentation) = (self.include_synonyms, self.include_documentation);
+        let synonyms = self.include_synonyms;
+        let documentation = self.include_documentation;
         let mut results = Vec::with_capacity(self.resources.len());
         for resource in &self.resources {
             let described = async {

@@ -32,8 +32,8 @@ impl Api for DescribeTopicPartitionsRequest {
         let image = context.broker.cx.image_for_clients();
         let most = context.broker.broker_config().max_request_partition_size_limit.max(1);
         let limit = usize::try_from(self.response_partition_limit.clamp(1, most)).unwrap_or(1);
-        let (cursor, start) =
-            (self.cursor.as_ref(), self.cursor.as_ref().map_or("", |it| it.topic_name.as_str()));
+        let cursor = self.cursor.as_ref();
+        let start = self.cursor.as_ref().map_or("", |it| it.topic_name.as_str());
         MaybeFuture::Ready(if self.topics.is_empty() {
             let all = image.topic_names.range::<_, str>((Bound::Included(start), Bound::Unbounded));
             let seen = all.map(|(name, _)| name.as_str()).filter(|name| access.sees_topic(name));

@@ -24,7 +24,8 @@ impl Api for ListGroupsRequest {
                 Ok(listed) => listed,
                 Err(error) => return ListGroupsResponse::default().with_error_code(error.code()),
             };
-            let (states, types) = (Names::new(&self.states_filter), Names::new(&self.types_filter));
+            let states = Names::new(&self.states_filter);
+            let types = Names::new(&self.types_filter);
             let is_wanted =
                 |group: &ListedGroup| states.accept(group.state.name()) && types.accept(group.kind.name());
             let sees_all = access.may(|permissions| permissions.whole_cluster(Operation::Describe));

@@ -65,7 +65,8 @@ fn handle(mut request: MetadataRequest, context: RequestContext, access: Access)
     }
     let image = context.broker.cx.image_for_clients();
     let query = Query { context: &context, access: &access, request: &request, image: &image };
-    let (missing, asked) = (query.missing_topics(), query.topics_asked());
+    let missing = query.missing_topics();
+    let asked = query.topics_asked();
     let leaders = context.broker.elections.replaceable_leaders(asked.as_deref());
     if missing.is_empty() && leaders.is_empty() {
         return MaybeFuture::Ready(query.encode(&BTreeMap::new()));
@@ -180,7 +181,9 @@ impl Query<'_> {
         let Self { context, access, request, image } = *self;
         let died = context.broker.elections.brokers_that_died();
         let encode = || {
-            let (response, mut body, mut errors) = (self.respond(&died, failed), BytesMut::new(), Vec::new());
+            let response = self.respond(&died, failed);
+            let mut body = BytesMut::new();
+            let mut errors = Vec::new();
             response.each_error_code(&mut |code| errors.extend((code != 0).then_some(code)));
             let encoded = response.encode(&mut body, context.version);
             encoded.map_err(|cause| unencodable(MetadataRequest::KEY, context, cause))?;
@@ -242,7 +245,8 @@ impl Query<'_> {
         asked: &MetadataRequestTopic,
         failed: &BTreeMap<String, ErrorCode>,
     ) -> MetadataResponseTopic {
-        let (version, image) = (self.context.version, self.image);
+        let version = self.context.version;
+        let image = self.image;
         let refused = |code: ErrorCode| {
             let name = asked.name.clone();
             // Before v12 a name cannot be null.

@@ -50,7 +50,8 @@ pub fn take_refused(
 ) -> OffsetCommitResponse {
     let mut topics = Vec::with_capacity(commit.topics.len());
     commit.topics.retain_mut(|asked| {
-        let (name, id) = (asked.name.clone(), asked.id);
+        let name = asked.name.clone();
+        let id = asked.id;
         let allowed = allowed.and_then(|()| access.topic_or_id(Operation::Read, &name, id));
         let topic = identify(image, &mut asked.name, &mut asked.id);
         let error = |index: i32| match (allowed, topic) {

@@ -23,7 +23,8 @@ impl Api for OffsetFetchRequest {
     const VERSIONS: Versions = 1..=10;
 
     fn handle(self, context: RequestContext, access: Access) -> MaybeFuture<Self::Response> {
-        let (broker, version) = (context.broker.clone(), context.version);
+        let broker = context.broker.clone();
+        let version = context.version;
         let OffsetFetchRequest { group, topics, mut groups, require_stable } = self;
         if version < OFFSETS_OF_GROUPS {
             groups = vec![Fetch { group, topics, ..Fetch::default() }];

@@ -129,7 +129,8 @@ fn acknowledgement(context: &RequestContext, acks: i16, timeout_ms: i32) -> Acks
 type Outcome = Result<AppendInfo, Box<PartitionResponse>>;
 
 fn refused(cause: &ApiError) -> Box<PartitionResponse> {
-    let (error, error_message) = (cause.code, cause.text());
+    let error = cause.code;
+    let error_message = cause.text();
     Box::new(PartitionResponse { error, error_message, ..PartitionResponse::default() })
 }
 
@@ -310,7 +311,8 @@ fn append(
         let producer = TransactionalProducer { id: id.clone(), producer: header.producer(), adds_partitions };
         let options = AppendOptions { begins_at, ..options };
         let appended = broker.transactions.append_in_transaction(partition, batch, producer, acks, options);
-        let (partition, version) = (Arc::clone(partition), context.version);
+        let partition = Arc::clone(partition);
+        let version = context.version;
         return appended.map(move |outcome| match outcome {
             Err(TransactionalAppendError::Partition(error)) => counted(Err(error), &partition),
             Err(TransactionalAppendError::NotConfirmed(code)) => {

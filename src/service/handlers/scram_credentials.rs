@@ -30,7 +30,9 @@ impl AsyncApi for AlterUserScramCredentialsRequest {
     const VERSIONS: Versions = 0..=0;
 
     async fn handle(self, context: RequestContext, access: Access) -> Self::Response {
-        let (changes, context, access) = (changes(&self), &context, &access);
+        let changes = changes(&self);
+        let context = &context;
+        let access = &access;
         let results = changes.into_iter().map(|(user, changes)| async move {
             let altered = async {
                 access.cluster(Operation::Alter)?;

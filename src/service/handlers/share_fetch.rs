@@ -68,8 +68,9 @@ impl AsyncApi for ShareAcknowledge {
         };
         let node_endpoints = leaders(&context, &responses);
         let partitions = responses.partitions.into_iter().map(|((topic, index), one)| {
-            let (error, message, current_leader) =
-                (one.acknowledge_error, one.acknowledge_message, one.current_leader);
+            let error = one.acknowledge_error;
+            let message = one.acknowledge_message;
+            let current_leader = one.current_leader;
             (topic, Acknowledged { index, error, message, current_leader })
         });
         let topics = by_topic(partitions);

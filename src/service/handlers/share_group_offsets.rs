@@ -94,7 +94,8 @@ async fn describe(
     access: &Access,
     asked: DescribeOffsetsOfGroup,
 ) -> Result<Vec<OffsetsOfTopic>, ApiError> {
-    let (broker, group) = (&context.broker, &asked.group);
+    let broker = &context.broker;
+    let group = &asked.group;
     check(context, access, Operation::Describe, group)?;
     let initialized = broker.coordinators.group.ask(group, InitializedPartitions(group.clone())).await?;
     let image = broker.image();
@@ -119,7 +120,9 @@ async fn describe(
 
 /// Sets start offset and lag of those partitions that are `initialized`.
 async fn look_up(broker: &Broker, group: &Name, initialized: &Partitions, topics: &mut [OffsetsOfTopic]) {
-    let (mut questions, mut places, mut partitions) = (Vec::new(), Vec::new(), BTreeSet::new());
+    let mut questions = Vec::new();
+    let mut places = Vec::new();
+    let mut partitions = BTreeSet::new();
     for OffsetsOfTopic { name, id, partitions: asked } in topics {
         for place in asked {
             if initialized.get(id).is_some_and(|indexes| indexes.contains(&place.index)) {
@@ -154,7 +157,8 @@ async fn alter(
 ) -> Result<Vec<AlteredTopic>, ApiError> {
     check(context, access, Operation::Read, &request.group)?;
     let image = context.broker.image();
-    let (mut topics, mut offsets) = (Vec::new(), StartOffsets::new());
+    let mut topics = Vec::new();
+    let mut offsets = StartOffsets::new();
     for (name, asked) in request.topics {
         let id = readable(&image, access, &name);
         let partitions = asked.into_iter().map(|(index, offset)| {

@@ -75,7 +75,8 @@ fn transactional(context: &RequestContext, request: InitProducerId) -> MaybeFutu
     };
     let id = request.id.unwrap_or_default();
     let init = Init { id, timeout_ms: request.timeout_ms, expected, fresh: None };
-    let (broker, version) = (context.broker.clone(), context.version);
+    let broker = context.broker.clone();
+    let version = context.version;
     poll_in_order(async move {
         let ask = |fresh| broker.coordinators.transaction.ask(&init.id, Init { fresh, ..init.clone() });
         let given = ended(&broker, ask).await;
@@ -94,7 +95,8 @@ impl Api for AddPartitionsToTxn {
     const VERSIONS: Versions = 0..=5;
 
     fn handle(self, context: RequestContext, access: Access) -> MaybeFuture<Self::Response> {
-        let (broker, version) = (context.broker.clone(), context.version);
+        let broker = context.broker.clone();
+        let version = context.version;
         poll_in_order(async move {
             let AddPartitionsToTxn { transactions, id, producer, partitions } = self;
             let mut response = AddPartitionsToTxnResponse::default();
@@ -181,7 +183,8 @@ impl Api for EndTxn {
         if let Err(error) = access.transactional_id(Operation::Write, &self.id) {
             return MaybeFuture::Ready(EndTxnResponse::with_error(error));
         }
-        let (broker, version) = (context.broker.clone(), context.version);
+        let broker = context.broker.clone();
+        let version = context.version;
         self.bumps_epoch = version >= NEW_EPOCHS;
         poll_in_order(async move {
             let ask = |fresh| broker.coordinators.transaction.ask(&self.id, EndTxn { fresh, ..self.clone() });

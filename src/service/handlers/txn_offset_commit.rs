@@ -43,7 +43,8 @@ impl Api for TxnOffsetCommit {
         if commit.topics.is_empty() {
             return MaybeFuture::Ready(transactional(response));
         }
-        let (broker, version) = (context.broker.clone(), context.version);
+        let broker = context.broker.clone();
+        let version = context.version;
         poll_in_order(async move {
             let committed = commit_in_transaction(&broker, commit, add).await;
             let committed = committed.map_err(|error| match error {

@@ -77,7 +77,8 @@ async fn update(
 /// Connects to the addresses of `advertised.listeners.checked` until all have accepted, and again when they change, until `stop`. Only a
 /// refusal is reported: a firewall may keep the broker from an address that clients reach.
 pub async fn check(cx: Arc<BrokerContext>, stop: CancellationToken) {
-    let (mut accepted, mut refusals) = (Vec::new(), 0);
+    let mut accepted = Vec::new();
+    let mut refusals = 0;
     while !cx.broker_config().checked_listeners.is_empty() {
         let endpoints = checked_endpoints(&cx);
         if endpoints != accepted {
@@ -97,7 +98,8 @@ pub async fn check(cx: Arc<BrokerContext>, stop: CancellationToken) {
 
 /// The endpoints to check, as they are registered now.
 fn checked_endpoints(cx: &BrokerContext) -> Vec<Endpoint> {
-    let (image, checked) = (cx.image(), &cx.broker_config().checked_listeners);
+    let image = cx.image();
+    let checked = &cx.broker_config().checked_listeners;
     let endpoints = image.brokers.get(&cx.id()).into_iter().flat_map(|live| &live.endpoints);
     let is_checked = |listener: &str| checked.iter().any(|name| name.eq_ignore_ascii_case(listener));
     endpoints.filter(|endpoint| is_checked(&endpoint.listener)).cloned().collect()

@@ -39,7 +39,8 @@ struct Unreachable {
 impl Security {
     /// What is wrong with the certificates although a broker starts with them.
     pub fn certificate_warnings(&self, keys: &BrokerConfig) -> Vec<String> {
-        let (in_use, now_ms) = (self.certificates(), Clock::system().now_ms());
+        let in_use = self.certificates();
+        let now_ms = Clock::system().now_ms();
         let listener = keys.replication.inter_broker_listener.as_deref();
         let advertised = keys.advertised_listeners.iter().find(|one| Some(one.name.as_str()) == listener);
         let unreachable = advertised.and_then(|one| self.connect_to_itself(&one.name, &one.host));
@@ -97,7 +98,8 @@ impl Security {
     }
 
     fn connect_to_itself(&self, listener: &str, host: &str) -> Option<Unreachable> {
-        let (server, client) = (self.listeners.get(listener)?, self.to_brokers.tls()?);
+        let server = self.listeners.get(listener)?;
+        let client = self.to_brokers.tls()?;
         let failure = handshake::attempt(&server.config(), &client.config(), host).err()?;
         let text = format!(
             "a TLS handshake of the broker with itself fails on listener {listener} at {host} ({failure}), so brokers with these \
@@ -116,14 +118,16 @@ pub fn follow(
     stop: CancellationToken,
 ) -> impl Future<Output = ()> {
     let metrics = on_scrape({
-        let (security, clock) = (Arc::clone(&security), cx.clock.clone());
+        let security = Arc::clone(&security);
+        let clock = cx.clock.clone();
         move |scrape| write_metrics(scrape, &security.certificates(), clock.now_ms())
     });
     report_state(&security, &cx);
     async move {
         let _metrics = metrics;
         while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
-            let (security, cx) = (Arc::clone(&security), Arc::clone(&cx));
+            let security = Arc::clone(&security);
+            let cx = Arc::clone(&cx);
             let reloaded = task::spawn_blocking(move || {
                 let errors = security.reload(own_endpoint(&cx).as_ref(), cx.clock.now_ms());
                 cx.health.set_warning(WarningKind::CertificateNotReloaded, not_reloaded(errors));
@@ -153,7 +157,8 @@ fn write_metrics(scrape: &mut Scrape<'_>, in_use: &[InUse], now_ms: Millis) {
 }
 
 fn report_state(security: &Security, cx: &BrokerContext) {
-    let (in_use, now_ms) = (security.certificates(), cx.clock.now_ms());
+    let in_use = security.certificates();
+    let now_ms = cx.clock.now_ms();
     cx.health.set_problem(ProblemKind::CertificateInvalid, invalid(&in_use, now_ms));
     cx.health.set_warning(WarningKind::CertificateExpires, expiring(&in_use, now_ms));
 
@@ -178,7 +183,8 @@ fn invalid(in_use: &[InUse], now_ms: Millis) -> Option<(usize, String)> {
 fn expiring(in_use: &[InUse], now_ms: Millis) -> Option<(usize, String)> {
     let found = in_use.iter().filter_map(|(user, certificate)| {
         let days = Some(certificate.days_left(now_ms)).filter(|days| (0.0..DAYS_WARNED).contains(days))?;
-        let (subject, expiry) = (&certificate.subject, certificate.expiry());
+        let subject = &certificate.subject;
+        let expiry = certificate.expiry();
         let days = days.floor() + 1.0;
         let text = format!("the certificate of {subject} expires in less than {days:.0} days, at {expiry}");
         Some((user.clone(), text))

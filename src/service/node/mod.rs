@@ -226,7 +226,8 @@ async fn open_log_dirs(
     node_id: BrokerId,
     clock: &Clock,
 ) -> anyhow::Result<Arc<LogDirs>> {
-    let (config, clock) = (Arc::clone(config), clock.clone());
+    let config = Arc::clone(config);
+    let clock = clock.clone();
     task::spawn_blocking(move || {
         let keys = config.broker();
         compression::set_memory(MemoryPool::Decompression.of(keys.memory_limit_bytes));

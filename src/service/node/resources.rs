@@ -121,7 +121,8 @@ pub async fn follow(broker: Arc<Broker>, folder: PathBuf, stop: CancellationToke
 }
 
 async fn rounds(broker: &Arc<Broker>, folder: &Path) {
-    let (mut known, mut pause) = (ApplyState::default(), PAUSE);
+    let mut known = ApplyState::default();
+    let mut pause = PAUSE;
     loop {
         known.unsaved.take_if(|_| !broker.cx.is_acting_controller());
         let applied =
@@ -195,7 +196,8 @@ fn report(folder: &Path, files: &Files, plan: &Plan, work: &Work) -> Result<(), 
 }
 
 async fn apply(broker: &Arc<Broker>, files: &Files, work: &Work) -> Result<Plan, AdminError> {
-    let (mut peer, wanted) = (in_process::connect(broker, OWNER, TIMEOUT).await?, &files.wanted);
+    let mut peer = in_process::connect(broker, OWNER, TIMEOUT).await?;
+    let wanted = &files.wanted;
     // What the files no longer list is found once, and needs the whole cluster.
     let is_first = !matches!(work, Work::Again(_));
     let mut present = Current::read(&mut peer, (!is_first).then_some(wanted)).await?;

@@ -41,7 +41,8 @@ impl TokenKeys {
 
     /// Keeps the keys current until `stop`. While that fails, the broker has a warning.
     pub async fn follow(self, cx: Arc<BrokerContext>, stop: CancellationToken) {
-        let (cx, failures) = (&cx, &Mutex::new(BTreeMap::new()));
+        let cx = &cx;
+        let failures = &Mutex::new(BTreeMap::new());
         let follow = self.0.iter().map(|(listener, (verifier, provider))| {
             provider.follow(verifier, move |result| {
                 if result == Ok(true) {

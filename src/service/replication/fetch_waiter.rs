@@ -231,7 +231,8 @@ mod tests {
 
     #[tokio::test]
     async fn wait_ends_when_enough_bytes_arrived_and_not_before() {
-        let (watches, watch) = (FetchWaiters::default(), FetchWaiter::new(Readable::Committed));
+        let watches = FetchWaiters::default();
+        let watch = FetchWaiter::new(Readable::Committed);
         watches.add(&watch, &key(0));
         watch.wake_after(100);
         watches.grew(Readable::Committed, 99);
@@ -256,8 +257,8 @@ mod tests {
 
     #[tokio::test]
     async fn fetch_gets_each_changed_partition_once_and_wakes_only_if_requested() {
-        let (partitions, watch) =
-            ([3, 1].map(|_| FetchWaiters::default()), FetchWaiter::new(Readable::Appended));
+        let partitions = [3, 1].map(|_| FetchWaiters::default());
+        let watch = FetchWaiter::new(Readable::Appended);
         let [third, first] = &partitions;
         third.add(&watch, &key(3));
         third.add(&watch, &key(3));

@@ -343,7 +343,8 @@ mod tests {
                 let mut both = Vec::new();
                 grow(&mut both, 0, &shared);
                 let prefix = both.len();
-                let (mut follower, mut leader) = (both.clone(), both);
+                let mut follower = both.clone();
+                let mut leader = both;
                 // The two logs never share an epoch here: an epoch has one leader (rule E1).
                 grow(&mut follower, 1, &left);
                 grow(&mut leader, 0, &right);

@@ -401,8 +401,8 @@ mod tests {
 
     /// Registers whether the only log directory of a broker takes records.
     fn set_disk(world: &mut World, raw: i32, works: bool) {
-        let (broker, directory) =
-            (Arc::make_mut(&mut world.image.brokers[&id(raw)]), uuid::Uuid::from_u128(1));
+        let broker = Arc::make_mut(&mut world.image.brokers[&id(raw)]);
+        let directory = uuid::Uuid::from_u128(1);
         broker.directories = vec![directory];
         broker.offline_directories = if works { Vec::new() } else { vec![directory] };
     }

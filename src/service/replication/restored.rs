@@ -76,7 +76,8 @@ fn are_enough(
 /// Elects the broker with the most complete log for a partition that waits for that ([`members::waits_for_logs`]). All other replicas
 /// follow it before they are in sync. Any broker can send the change. An unclean election takes what there is.
 pub fn elect(at: PartitionRef<'_>, rules: ElectionRules, logs: &ComparedLogs) -> Option<PartitionChange> {
-    let (image, (topic, state)) = (at.image, at.found()?);
+    let image = at.image;
+    let (topic, state) = at.found()?;
     if !members::waits_for_logs(image, topic, state)
         || !(rules.unclean || are_enough(image, state, rules.min_insync_replicas, logs))
     {
@@ -314,7 +315,8 @@ mod tests {
             all.extend(logs(ends));
             all
         };
-        let (empty, written) = (responses(&[]), responses(&[(1, 2, 5), (2, 3, 4)]));
+        let empty = responses(&[]);
+        let written = responses(&[(1, 2, 5), (2, 3, 4)]);
         let found = added(&world.image, topic, &[empty.clone(), written, empty.clone()]).unwrap();
         assert_eq!(found.assignment, [[id(1), id(2)], [id(2), id(1)]]);
         assert!(found.leader_epoch.get() > 3 + 1);

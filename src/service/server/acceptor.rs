@@ -50,7 +50,8 @@ pub(super) fn start(
         let _context = runtime.enter();
         for socket in sockets {
             let socket = tokio::net::TcpListener::from_std(socket).map_err(failed)?;
-            let (shared, runtimes) = (shared.clone(), runtimes.clone());
+            let shared = shared.clone();
+            let runtimes = runtimes.clone();
             task::spawn_on(
                 runtime.handle(),
                 Acceptor { listener: listener.clone(), socket, shared, runtimes }.run(),

@@ -176,7 +176,8 @@ impl FrameMemory {
         let receiving = self.receiving.get_or_insert_with(new);
         let goal = length.min(arrived + STEP_BYTES);
         if self.covered_bytes < goal {
-            let (step, rest) = (goal - self.covered_bytes, length - self.covered_bytes);
+            let step = goal - self.covered_bytes;
+            let rest = length - self.covered_bytes;
             let may_use_open = receiving.may_grow(step, self.pool.memory.open_bytes());
             ready!(self.held.poll_grow(cx, step, rest, may_use_open));
             self.covered_bytes = if self.held.is_assured() { length } else { goal };
@@ -276,7 +277,8 @@ mod tests {
     #[test]
     fn partially_received_frames_of_one_address_leave_memory_for_others() {
         let budget = Budget::new(128 * MIB, 100 * MIB);
-        let (hostile, polite) = (FromAddress::default(), FromAddress::default());
+        let hostile = FromAddress::default();
+        let polite = FromAddress::default();
         for length in [100 * MIB, MIB] {
             let mut held: Vec<FrameMemory> =
                 (0..64).map(|_| FrameMemory::new(&budget, PRODUCE, length)).collect();

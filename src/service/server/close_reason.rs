@@ -65,7 +65,8 @@ impl CloseEvent {
 
     /// Logs the event, unless it is silent or the peer has just caused one with the same hint.
     pub(super) fn log(&self, shared: &ServerState, about: &Connection) {
-        let (listener, peer) = (&about.listener, about.peer);
+        let listener = &about.listener;
+        let peer = about.peer;
         let Some(what) = &self.what else {
             debug!(%listener, %peer, reason = self.because.name(), "connection closed");
             return;

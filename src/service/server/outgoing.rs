@@ -204,7 +204,9 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let mut stream: Stream = stream::Plain(listener.accept().await.unwrap().0);
-        let (mut outgoing, mut now, mut received) = (Outgoing::default(), Duration::ZERO, Vec::new());
+        let mut outgoing = Outgoing::default();
+        let mut now = Duration::ZERO;
+        let mut received = Vec::new();
         outgoing.push(response);
         let send = async move {
             while outgoing.size_bytes() > 0 {
@@ -227,7 +229,8 @@ mod tests {
         files.add(&slice(&third), file);
         let chunks = ["head".into(), slice(&first), slice(&second), slice(&third), "end".into()];
         let response = Response { chunks: chunks.into_iter().collect(), files, ..Response::default() };
-        let (mapped, sent) = (contents(0), contents(1));
+        let mapped = contents(0);
+        let sent = contents(1);
         let expected = [b"head", &sent[first], &mapped[second], &sent[third], b"end"].concat();
         assert!(received(response, Duration::ZERO).await == expected);
     }

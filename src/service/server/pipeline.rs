@@ -290,7 +290,8 @@ mod tests {
         for byte in 0..5u8 {
             pipeline.push_ready(0, Duration::ZERO, Bytes::from(vec![byte; 400_000]).into());
         }
-        let (mut out, mut allowance) = (Vec::new(), WRITE_BYTES_MAX);
+        let mut out = Vec::new();
+        let mut allowance = WRITE_BYTES_MAX;
         let end = pipeline.poll_write(&mut cx, &mut out, Duration::ZERO, &mut allowance).unwrap();
         assert_eq!((end, out.len()), (Written::Yielded, WRITE_BYTES_MAX));
         allowance = WRITE_BYTES_MAX;
@@ -321,8 +322,8 @@ mod tests {
         let mut pipeline = Pipeline::default();
         let (send, receive) = tokio::sync::oneshot::channel::<Response>();
         let reason = CloseReason::Unencodable { api: "Fetch" };
-        let (first, failing) =
-            (async { Ok(receive.await.unwrap()) }, std::future::ready(Err(reason.clone())));
+        let first = async { Ok(receive.await.unwrap()) };
+        let failing = std::future::ready(Err(reason.clone()));
         pipeline.push_pending(0, Concurrency::Append, Duration::ZERO, frame(), Box::pin(first));
         pipeline.push_pending(1, Concurrency::Append, Duration::ZERO, frame(), Box::pin(failing));
         pipeline.push_ready(2, Duration::ZERO, respond("never sent"));

@@ -101,7 +101,9 @@ impl Node {
         disk.marker = None;
         let data_may_be_lost = !intact && (disk.precondition.is_none() || !mutated(Mutation::B2Ignored));
         let logs = std::mem::take(&mut disk.logs);
-        let (id, host, boot) = (self.id, self.host, self.boot);
+        let id = self.id;
+        let host = self.host;
+        let boot = self.boot;
         let begin =
             StartState { id, host, life, boot, data_may_be_lost, clean, old_lease, accepts, seen, now };
         self.process = Some(Process::new(begin, logs));

@@ -99,7 +99,8 @@ pub fn breach(
             }
             other => {
                 let now = other.map(|(epoch, _)| epoch);
-                let (id, epoch) = (entry.id, entry.epoch);
+                let id = entry.id;
+                let epoch = entry.epoch;
                 return Some(format!(
                     "broker {id} is added in epoch {epoch}, registered in {now:?} (rule E4)"
                 ));

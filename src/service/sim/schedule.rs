@@ -250,7 +250,8 @@ impl World {
     /// The next operation of a client.
     pub fn next_operation(&mut self) {
         let Some(chaos) = &self.chaos else { return };
-        let (think, partitions) = (chaos.think, chaos.partitions);
+        let think = chaos.think;
+        let partitions = chaos.partitions;
         let next = self.now + 1 + self.random.below(think);
         self.at(next, Event::Operate);
         let client = usize::try_from(self.random.below(2)).unwrap();

@@ -222,7 +222,8 @@ pub fn replay(target: &str, seed: u64, bug: Option<Mutation>) -> String {
 fn assert_invariants(seeds: Range<u64>) {
     let clock = Clock::system();
     let begun = clock.elapsed();
-    let (from, count) = (seeds.start, seeds.end - seeds.start);
+    let from = seeds.start;
+    let count = seeds.end - seeds.start;
     let (failed, did) = search_cluster(seeds, seeded_bug());
     if let Some((seed, why)) = failed {
         panic!("seed {seed}: {why}\n  see it: {}", replay("sim", seed, seeded_bug()));
@@ -265,7 +266,8 @@ pub fn assert_found(
     bugs: &[(Mutation, u64)],
     search: impl Fn(Range<u64>, Mutation) -> Option<(u64, String)>,
 ) {
-    let (wanted, from) = (seeded_bug(), variable::<u64>("KETCD_SIM_FROM"));
+    let wanted = seeded_bug();
+    let from = variable::<u64>("KETCD_SIM_FROM");
     let mut missed = Vec::new();
     for (bug, known) in bugs.iter().copied().filter(|(bug, _)| wanted.is_none_or(|wanted| wanted == *bug)) {
         // A bug that needs several faults at once may be rarer than that.

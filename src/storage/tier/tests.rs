@@ -40,8 +40,8 @@ fn local() -> Local {
 
 #[test]
 fn retention_by_time_goes_through_pieces_and_then_through_committed_segments() {
-    let (manifest, config) =
-        (&manifest(&[0, 10, 20]), &TopicConfig { retention_ms: Some(100), ..TopicConfig::default() });
+    let manifest = &manifest(&[0, 10, 20]);
+    let config = &TopicConfig { retention_ms: Some(100), ..TopicConfig::default() };
     let start = |local: &Local, now| Planner { manifest, local, config, now }.retained_from().get();
     assert_eq!([100, 101, 121, 131].map(|now| start(&local(), now)), [0, 10, 30, 40]);
     assert_eq!(start(&Local { high_watermark: at(39), ..local() }, 131), 30);
@@ -58,8 +58,8 @@ fn retention_by_size_keeps_at_least_that_many_bytes() {
 
 #[test]
 fn log_keeps_the_records_that_a_gap_in_the_bucket_lacks() {
-    let (manifest, config) =
-        (&manifest(&[0, 20]), &TopicConfig { local_retention_ms: Some(1), ..TopicConfig::default() });
+    let manifest = &manifest(&[0, 20]);
+    let config = &TopicConfig { local_retention_ms: Some(1), ..TopicConfig::default() };
     assert_eq!(Planner { manifest, local: &local(), config, now: 100 }.local_from(), at(10));
     assert_eq!(plan::first_gap(manifest, at(10)), None);
     assert_eq!(plan::first_gap(manifest, at(30)), Some(at(10)..at(20)));
@@ -100,7 +100,8 @@ fn segment_with_a_trickle_of_records_rolls_by_their_arrival_and_not_by_their_tim
 
 #[test]
 fn manifest_with_any_flipped_bit_or_missing_end_is_not_mistaken_for_another() {
-    let (manifest, object) = (manifest(&[0, 10]), manifest(&[0, 10]).encode());
+    let object = manifest(&[0, 10]).encode();
+    let manifest = manifest(&[0, 10]);
     assert_eq!(Manifest::decode(&object).as_ref(), Some(&manifest));
     for bit in 0..object.len() * 8 {
         let mut damaged = object.clone();
@@ -124,7 +125,8 @@ fn versions_are_ordered_as_numbers_and_foreign_names_have_none() {
 async fn more_readers_than_the_cache_holds_all_get_their_blocks_within_its_budget() {
     let cache = &Cache::new(25, Handle::current());
     let readers = (0..20).map(|number| async move {
-        let (key, woken) = ((String::new(), number), Arc::new(Notify::new()));
+        let key = (String::new(), number);
+        let woken = Arc::new(Notify::new());
         let notified = Arc::clone(&woken);
         let wake: Wake = Arc::new(move || notified.notify_one());
         loop {

@@ -231,7 +231,8 @@ fn show(change: &Change, format: Format) {
 }
 
 fn summary(plan: &Plan, dry_run: bool) -> Outcome {
-    let (all, left) = (count(plan.changes.len(), "change"), plan.left().count());
+    let all = count(plan.changes.len(), "change");
+    let left = plan.left().count();
     if left > 0 {
         let lines = plan.left().flat_map(|change| {
             let why = change.error.as_deref().unwrap_or_default();

@@ -18,7 +18,8 @@ pub struct StopSignals {
 
 impl StopSignals {
     pub fn new() -> Outcome<Self> {
-        let (terminate, interrupt) = (SignalKind::terminate(), SignalKind::interrupt());
+        let terminate = SignalKind::terminate();
+        let interrupt = SignalKind::interrupt();
         Ok(Self { terminate: listen_for(terminate)?, interrupt: listen_for(interrupt)? })
     }
 

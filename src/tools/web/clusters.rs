@@ -51,7 +51,8 @@ impl Clusters {
     /// Serves a request on another thread: a list of all topics must not hold up elections. The work ends when this future is dropped.
     pub async fn ask(self: &Arc<Self>, visitor: Visitor, question: Question) -> Outcome<Answer> {
         let permit = Arc::clone(&self.permits).acquire_owned().await;
-        let (clusters, runtime) = (Arc::clone(self), Handle::current());
+        let clusters = Arc::clone(self);
+        let runtime = Handle::current();
         let abandoned = CancellationToken::new();
         let _abandons = abandoned.clone().drop_guard();
         let work = move || {
@@ -82,7 +83,8 @@ impl Clusters {
         if let Some(idle) = idle {
             return Ok(idle);
         }
-        let (clusters, until) = (Arc::clone(self), tokio::time::Instant::now() + LIFETIME);
+        let clusters = Arc::clone(self);
+        let until = tokio::time::Instant::now() + LIFETIME;
         task::spawn(async move {
             tokio::time::sleep_until(until).await;
             clusters.idle.lock().retain(|(_, end)| *end > until);

@@ -42,7 +42,8 @@ struct Access {
 }
 
 async fn describe(visitor: Visitor) -> Json<Access> {
-    let (keys, actions) = (visitor.broker.broker_config(), visitor.may_act().is_ok());
+    let keys = visitor.broker.broker_config();
+    let actions = visitor.may_act().is_ok();
     let gives_more = visitor.is_known("").is_err() || keys.admin_actions_enable && !actions;
     let offers_login = gives_more && why_no_login(keys, visitor.address).is_none();
     let overview = visitor.may_see_brokers().is_ok();
@@ -66,7 +67,8 @@ async fn log_in(
     ConnectInfo(client): ConnectInfo<SocketAddr>,
     Json(Form { user, password }): Json<Form>,
 ) -> Result<Json<serde_json::Value>, Failure> {
-    let (broker, address) = (web.broker()?, client.ip().to_canonical());
+    let broker = web.broker()?;
+    let address = client.ip().to_canonical();
     let keys = broker.broker_config();
     if let Some(reason) = why_no_login(keys, address) {
         return Err(Failure::new(StatusCode::FORBIDDEN, reason));

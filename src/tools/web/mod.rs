@@ -76,7 +76,8 @@ impl WebState {
     /// Settings that are wrong do not stop the broker: they only concern the view of records, which says so.
     fn decoder(&self, keys: &BrokerConfig) -> Outcome<Option<Arc<Decoder>>> {
         let decoder = self.decoder.get_or_init(|| {
-            let (login, ca_file) = (keys.schema_registry_login.clone(), keys.schema_registry_ca.clone());
+            let login = keys.schema_registry_login.clone();
+            let ca_file = keys.schema_registry_ca.clone();
             let settings = RegistrySettings { url: keys.schema_registry_url.clone()?, login, ca_file };
             Some(Decoder::new(&settings).map(Arc::new))
         });

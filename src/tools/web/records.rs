@@ -66,8 +66,9 @@ type Offsets = BTreeMap<i32, i64>;
 
 impl Search {
     pub async fn run(self, cluster: &mut Cluster, decoder: Option<Arc<Decoder>>) -> Outcome<Found> {
-        let (from, mut next, mut previous) =
-            (self.start()?, offsets(self.next.as_deref())?, offsets(self.previous.as_deref())?);
+        let from = self.start()?;
+        let mut next = offsets(self.next.as_deref())?;
+        let mut previous = offsets(self.previous.as_deref())?;
         let filter = Filter::new(self.word.as_deref(), self.part, self.name.clone(), self.exact)?;
         let topic = self.partitions(cluster).await?;
         let (positions, failed) = positions(cluster, &topic, from.unwrap_or(Start::End)).await;
@@ -144,14 +145,16 @@ async fn positions(
     topic: &MetadataResponseTopic,
     from: Start,
 ) -> (BTreeMap<i32, Position>, BTreeMap<i32, String>) {
-    let (topics, isolation) = (std::slice::from_ref(topic), cluster.isolation);
+    let topics = std::slice::from_ref(topic);
+    let isolation = cluster.isolation;
     let ends = cluster.offsets_of(topics, END, isolation).await;
     let mut newer = BTreeMap::new();
     if let Some(since) = from.since() {
         newer = cluster.offsets_of(topics, since, isolation).await;
     }
     let mut starts = cluster.offsets_of(topics, START, isolation).await;
-    let (mut positions, mut failed) = (BTreeMap::new(), BTreeMap::new());
+    let mut positions = BTreeMap::new();
+    let mut failed = BTreeMap::new();
     for (key, end) in ends {
         let position = async {
             let start = from.log_start(starts.remove(&key))?;
@@ -159,7 +162,8 @@ async fn positions(
                 Ok(end) => end,
                 Err(error) => cluster.high_watermark(topic, key.1, start).await.ok_or(error)?,
             };
-            let (newer, end) = (newer.remove(&key).transpose()?, end.max(start));
+            let newer = newer.remove(&key).transpose()?;
+            let end = end.max(start);
             Outcome::Ok(Position { start, offset: from.offset(start, newer, end), end })
         };
         match position.await {

@@ -86,8 +86,8 @@ impl Visitor {
         if permissions.is_none_or(|permissions| permissions.allows(operation, kind, name)) {
             return Ok(());
         }
-        let (user, wanted) =
-            (self.user.as_deref().unwrap_or_default(), format!("{operation} {kind}").to_lowercase());
+        let user = self.user.as_deref().unwrap_or_default();
+        let wanted = format!("{operation} {kind}").to_lowercase();
         let wanted = match kind {
             ResourceType::Cluster => format!("see this: it needs the {operation} permission on the cluster"),
             _ => format!("{wanted} {name:?}"),

@@ -50,7 +50,8 @@ impl<'a> Producer<'a> {
     }
 
     fn send_command(&self, topic: &str, numbers: &std::ops::Range<usize>) -> Value {
-        let (first, count) = (numbers.start, numbers.len());
+        let first = numbers.start;
+        let count = numbers.len();
         json!({
             "do": "transaction_send", "producer": self.name, "topic": topic, "partitions": PARTITIONS, "first": first,
             "count": count,

@@ -50,7 +50,8 @@ pub fn offsets_commit_with_the_transaction(family: Family) {
 
 /// `name` is that of the group and the transactional id, and begins the names of the topics.
 pub fn offsets_commit(clients: &Clients, family: Family, name: &str) {
-    let (from, to) = (format!("{name}-from"), format!("{name}-to"));
+    let from = format!("{name}-from");
+    let to = format!("{name}-to");
     create(clients, family, &from);
     create(clients, family, &to);
     let source = Producer::open(clients, family, &from);

@@ -113,7 +113,8 @@ impl Bank {
 
     /// As [`Bank::progress`], for that many producers.
     pub async fn progress_of(&self, producers: usize, name: &str) {
-        let (before, wait) = (self.history.committed(), Wait::until(name).times(2));
+        let before = self.history.committed();
+        let wait = Wait::until(name).times(2);
         let of = |all: &BTreeMap<i64, (u64, u64)>, producer: i64| all.get(&producer).map_or(0, |done| done.0);
         loop {
             let now = self.history.committed();
@@ -189,7 +190,8 @@ impl Bank {
         let what = command.split(' ').next().expect("a command");
         for number in 0..self.agents.len() {
             let done = self.agents[number].done(what, TIMEOUT * 3).await;
-            let (family, errors) = (self.agents[number].family, self.history.errors());
+            let family = self.agents[number].family;
+            let errors = self.history.errors();
             assert!(done, "{family:?} does not {command}: {errors:?}{}", self.history.keep());
         }
     }

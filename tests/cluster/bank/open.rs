@@ -52,7 +52,8 @@ async fn list(bootstrap: &str, states: &[&str]) -> Result<Vec<String>, ClientErr
     let request = ListTransactionsRequest::default().with_state_filters(states).with_duration_filter(-1);
     let response = peer.call(&request).await?;
     let open = response.transaction_states.iter().map(|one| {
-        let (id, state) = (&*one.transactional_id, &*one.transaction_state);
+        let id = &*one.transactional_id;
+        let state = &*one.transaction_state;
         format!("{bootstrap}: {id} with producer {} is {state}", one.producer_id.0)
     });
     let loading = (response.error_code != 0).then(|| format!("{bootstrap}: error {}", response.error_code));
@@ -63,7 +64,8 @@ async fn in_partitions(leaders: &Leaders) -> Vec<String> {
     leaders.refresh(Duration::from_millis(50)).await;
     let mut open = Vec::new();
     for &partition in leaders.view().partitions.keys() {
-        let (stable, latest) = (leaders.stable(partition).await, leaders.latest(partition).await);
+        let stable = leaders.stable(partition).await;
+        let latest = leaders.latest(partition).await;
         if stable.is_none() || stable != latest {
             open.push(format!("{} {partition}: stable to {stable:?} of {latest:?}", leaders.topic));
         }

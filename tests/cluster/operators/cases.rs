@@ -35,7 +35,8 @@ async fn snapshots_that_lack_one_change(bug: Option<&'static str>) {
         if lost == "an undelete" {
             operator.delete(&topic);
         }
-        let (path, refusals) = (operator.snapshot(), operator.refusals());
+        let path = operator.snapshot();
+        let refusals = operator.refusals();
         match lost {
             "the removal of an ACL" => operator.revoke(),
             "a longer retention" => operator.set_retention(&topic, "-1").await,
@@ -90,7 +91,8 @@ fn older_snapshot_is_noticed_after_an_earlier_restore() {
             .restore(under_running_brokers(RestoreMethod::Snapshot { path: newer, raises_revision: false }))
             .await;
         operator.repair().await;
-        let (running, refusals) = (operator.cluster.running(), operator.refusals());
+        let running = operator.cluster.running();
+        let refusals = operator.refusals();
         running.iter().for_each(|id| operator.cluster.freeze(*id));
         operator.cluster.etcd.restore_snapshot(&older).await;
         operator.write_as_other_clients().await;

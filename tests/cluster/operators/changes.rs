@@ -38,7 +38,8 @@ impl Operator {
     }
 
     pub(super) async fn create_any_topic(&mut self) {
-        let (partitions, replicas) = (self.random.between(1, 2), self.random.between(1, 3));
+        let partitions = self.random.between(1, 2);
+        let replicas = self.random.between(1, 3);
         let topic = Topic::new(self.random.chance(40), self.random.chance(50));
         self.create(partitions, replicas, topic).await;
     }

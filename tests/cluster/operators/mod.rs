@@ -121,7 +121,8 @@ impl Operator {
 
     /// Runs a command line against the running brokers, or against etcd.
     fn attempt(&self, line: &str) -> CommandOutput {
-        let (etcd, brokers) = (self.cluster.etcd.endpoint(), self.cluster.answering().join(","));
+        let etcd = self.cluster.etcd.endpoint();
+        let brokers = self.cluster.answering().join(",");
         let target = if line.starts_with("meta") {
             vec!["--etcd", &etcd, "--cluster", "ketcd"]
         } else {

@@ -125,8 +125,8 @@ impl Records {
                 let mut leader =
                     client::connect(&client::elected(&self.brokers, topic, partition).await).await;
                 let response = client::fetch(&mut leader, topic, partition, next).await;
-                let (error, records) =
-                    (client::code(response.error_code), client::records_of(response.records.as_ref()));
+                let error = client::code(response.error_code);
+                let records = client::records_of(response.records.as_ref());
                 match records.last() {
                     Some(record) => next = record.offset + 1,
                     None if error.retriable() => wait.again(format!("{error:?}")).await,

@@ -97,11 +97,13 @@ impl Operator {
 
     /// Adopts the logs of topics that have vanished, and deletes the others.
     fn adopt_or_delete_strays(&self) {
-        let (strays, listed) = (self.attempt("topic strays -o json"), self.attempt("topic list -o json"));
+        let strays = self.attempt("topic strays -o json");
+        let listed = self.attempt("topic list -o json");
         if strays.code != 0 || listed.code != 0 {
             return;
         }
-        let (strays, in_use) = (strays.json(), names_in(&listed.json()));
+        let strays = strays.json();
+        let in_use = names_in(&listed.json());
         let text = |value: &Value| value.as_str().unwrap().to_owned();
         let topics: BTreeSet<_> = strays
             .as_array()

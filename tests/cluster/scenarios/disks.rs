@@ -76,7 +76,8 @@ fn is_without_broker_1(view: &View) -> bool {
 fn frozen_disk_loses_its_replicas_until_it_thaws_and_the_other_directory_goes_on() {
     scenario::run(async {
         let folder = directory();
-        let (root, frozen_path) = (folder.path().display(), folder.path().join("1/a"));
+        let root = folder.path().display();
+        let frozen_path = folder.path().join("1/a");
         let Ok(disk) = Disk::mount(&frozen_path, "256M").inspect_err(|why| skip(why)) else { return };
         let settings = vec![format!("log.dirs={root}/{{id}}/a,{root}/{{id}}/b"), "data.threads=1".to_owned()];
         let Some(mut cluster) =
@@ -161,7 +162,8 @@ fn leader_without_inodes_hands_over_until_it_has_some() {
         let settings = vec![format!("log.dirs={}/{{id}}", folder.path().display())];
         let Some(mut cluster) = cluster(Options { settings, ..Options::default() }).await else { return };
         create(&cluster, "t", &[1, 2, 3], &[("segment.bytes", "1048576")]).await;
-        let (mut names, large) = (0.., "x".repeat(600_000));
+        let mut names = 0..;
+        let large = "x".repeat(600_000);
         eventually("broker 1 refuses a record", async || {
             // The broker's own temporary files may have left an inode.
             names.find(|name| std::fs::write(disk.path().join(format!("other-{name}")), "").is_err());

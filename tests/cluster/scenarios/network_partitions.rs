@@ -74,7 +74,8 @@ fn network_drops_packets_silently_in_one_direction() {
         for number in [1, 2] {
             network.add(number).unwrap();
         }
-        let (one, two) = (network.socket_of(1), network.socket_of(2));
+        let one = network.socket_of(1);
+        let two = network.socket_of(2);
         assert_arrives_next(&one, &two, "before");
         assert_arrives_next(&two, &one, "before");
         network.cut(1, 2);

@@ -17,7 +17,8 @@ fn pause_shorter_than_lease_moves_no_leader() {
         faults::pause(&mut cluster, &load, leader, false, &mut InjectedFaults::default()).await;
         let after = cluster.view(TOPIC).await;
         for partition in led {
-            let (before, after) = (&before.partitions[&partition], &after.partitions[&partition]);
+            let before = &before.partitions[&partition];
+            let after = &after.partitions[&partition];
             assert_eq!(
                 (before.leader, before.epoch),
                 (after.leader, after.epoch),

@@ -90,7 +90,8 @@ fn records_after_an_unclean_election_are_delivered(records: usize, passes_by_see
         }
         elect_uncleanly(&mut cluster, "jobs").await;
         write(&cluster, 0, records).await;
-        let (mut after, count) = (member(&cluster).await, records as i64);
+        let mut after = member(&cluster).await;
+        let count = records as i64;
         eventually("the lag counts them", async || {
             lags(&mut after.coordinator, "workers").await == [(1, count)]
         })

@@ -49,10 +49,9 @@ impl Broker {
 
     /// Starts `ketcd dev --ephemeral`, which syncs nothing and cannot be restarted, and waits until it serves.
     pub fn start_ephemeral(arguments: &[&str]) -> Self {
-        let (mut broker, parent) = (
-            Self::dev_with(&["--ephemeral", "--set", Self::LONG_ETCD_REQUESTS]).with_long_limits(),
-            directory(),
-        );
+        let mut broker =
+            Self::dev_with(&["--ephemeral", "--set", Self::LONG_ETCD_REQUESTS]).with_long_limits();
+        let parent = directory();
         broker.arguments.extend(arguments.iter().map(ToString::to_string));
         broker.set_environment("TMPDIR", &parent.path().to_string_lossy());
         broker.start();

@@ -195,7 +195,8 @@ impl Cluster {
     }
 
     fn without_brokers(etcd: Etcd) -> Self {
-        let (brokers, disks) = (BTreeMap::new(), BTreeMap::new());
+        let brokers = BTreeMap::new();
+        let disks = BTreeMap::new();
         Self {
             brokers,
             etcd,
@@ -237,7 +238,8 @@ impl Cluster {
         settings.extend(SETTINGS.map(str::to_owned));
         settings.extend(self.settings.iter().map(|setting| setting.replace("{id}", &id.to_string())));
         let settings: Vec<&str> = settings.iter().map(String::as_str).collect();
-        let (data, endpoint) = (self.data_of(id), self.etcd.endpoint());
+        let data = self.data_of(id);
+        let endpoint = self.etcd.endpoint();
         let mut broker = match &mut self.network {
             None => Broker::on_etcd(&data, &endpoint, &settings),
             Some(network) => {
@@ -402,7 +404,8 @@ impl Cluster {
                 let prefix = format!("{PREFIX}{name}/");
                 keys.iter().filter(|(key, _)| key.starts_with(&prefix)).collect::<Vec<_>>()
             };
-            let (live, candidates) = (family("brokers/live"), family("controller"));
+            let live = family("brokers/live");
+            let candidates = family("controller");
             let leased = keys.iter().filter(|(_, lease)| *lease != 0).count();
             let immortal = live.iter().chain(&candidates).filter(|(_, lease)| *lease == 0).count();
             let brokers = self.brokers.len();

@@ -109,10 +109,11 @@ impl Etcd {
     fn new(options: Options) -> Result<Self, String> {
         let scheme = if options.tls { "https" } else { "http" };
         let member = |Host { address, under }: &Host| {
-            let (mut process, ports) =
-                (Process::new("etcd", options.release.etcd()?, &[""; 0]), Ports::reserve());
+            let mut process = Process::new("etcd", options.release.etcd()?, &[""; 0]);
+            let ports = Ports::reserve();
             process.under.clone_from(under);
-            let (client, peer) = (ports.first(), ports.first() + 1);
+            let client = ports.first();
+            let peer = ports.first() + 1;
             Ok(Member {
                 process,
                 client: format!("{scheme}://{address}:{client}"),
@@ -324,9 +325,11 @@ impl Etcd {
     /// [`Etcd::restore_snapshot`] with more arguments for the restore.
     pub async fn restore_snapshot_with(&mut self, file: &Path, arguments: &[&str]) {
         self.kill();
-        let (data, members) = (self.data_of(0), self.initial_cluster("m"));
+        let data = self.data_of(0);
+        let members = self.initial_cluster("m");
         std::fs::remove_dir_all(&data).expect("it had data");
-        let (file, data) = (file.to_string_lossy(), data.to_string_lossy());
+        let file = file.to_string_lossy();
+        let data = data.to_string_lossy();
         let restore = ["snapshot", "restore", &file, "--data-dir", &data, "--name", "m0"];
         let member = ["--initial-cluster", &members, "--initial-advertise-peer-urls", &self.members[0].peer];
         let program = if self.options.release == Release::Debian { "etcdctl" } else { "etcdutl" };

@@ -46,7 +46,8 @@ impl Measurement {
     /// Prints one line with the median, the minimum and the maximum.
     pub fn print(mut self) {
         self.runs.sort_by(f64::total_cmp);
-        let (least, most) = (self.runs.first().expect("a run"), self.runs.last().expect("a run"));
+        let least = self.runs.first().expect("a run");
+        let most = self.runs.last().expect("a run");
         let median = self.runs.get(self.runs.len() / 2).expect("a run");
         println!("{:<66} {median:>10.2} {} ({least:.2} to {most:.2})", self.name, self.unit);
     }

@@ -66,7 +66,8 @@ pub fn with_names(text: &str) -> String {
 /// The settings with which a broker uses names for etcd, and for a second listener between the brokers.
 pub(crate) fn broker_settings(number: u8, port: u16, etcd: &str) -> [String; 5] {
     let host = network::address(number);
-    let (clients, brokers) = (format!("PLAINTEXT://{host}:{port}"), format!("BROKERS://{host}:{}", port + 1));
+    let clients = format!("PLAINTEXT://{host}:{port}");
+    let brokers = format!("BROKERS://{host}:{}", port + 1);
     [
         format!("listeners={clients},{brokers}"),
         format!("advertised.listeners={clients},{}", with_names(&brokers)),
@@ -124,7 +125,9 @@ fn response(query: &[u8]) -> Option<Vec<u8>> {
     let mut response = [&header, question].concat();
     if let Some(number) = number {
         let address: std::net::Ipv4Addr = network::address(number).parse().ok()?;
-        let (name_of_question, time_to_live, length) = ([0xc0, HEADER as u8], [0; 4], [0, 4]);
+        let name_of_question = [0xc0, HEADER as u8];
+        let time_to_live = [0; 4];
+        let length = [0, 4];
         response.extend([&name_of_question[..], &A_IN, &time_to_live, &length, &address.octets()].concat());
     }
     Some(response)

@@ -270,6 +270,7 @@ pub fn children(pid: u32) -> Vec<Pid> {
 pub fn is_gone(pid: Pid) -> bool {
     let stat = std::fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero())).unwrap_or_default();
     let fields: Vec<_> = fields_after_name(&stat).collect();
-    let (state, threads) = (fields.first(), fields.get(17));
+    let state = fields.first();
+    let threads = fields.get(17);
     state.is_none() || (state == Some(&"Z") && threads == Some(&"1"))
 }

@@ -54,7 +54,8 @@ impl Worker {
     fn start(name: &'static str, command: &mut Command) -> Self {
         let mut child =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("the worker starts");
-        let (output, seen) = (child.stdout.take().expect("piped"), Arc::<Mutex<WorkerOutput>>::default());
+        let output = child.stdout.take().expect("piped");
+        let seen = Arc::<Mutex<WorkerOutput>>::default();
         let noted = Arc::clone(&seen);
         let reader = std::thread::spawn(move || {
             BufReader::new(output).lines().map_while(Result::ok).for_each(|line| noted.lock().note(&line))

@@ -41,7 +41,8 @@ impl Server {
     }
 
     async fn start_embedded(progress: Option<Duration>) -> Self {
-        let (ports, folder) = (Ports::reserve(), directory());
+        let ports = Ports::reserve();
+        let folder = directory();
         let mut options = embedded_options(folder.path(), ports.first());
         options.progress_interval = progress.unwrap_or(options.progress_interval);
         let mut server = Self::Embedded { store: None, options, ports, folder };
@@ -100,6 +101,7 @@ impl Server {
 
 /// An embedded store in `folder` on this port. It is only ever shut down, so it needs no syncs.
 pub fn embedded_options(folder: &Path, port: u16) -> EmbeddedOptions {
-    let (path, listen) = (Some(folder.join("store")), ([127, 0, 0, 1], port).into());
+    let path = Some(folder.join("store"));
+    let listen = ([127, 0, 0, 1], port).into();
     EmbeddedOptions { path, listen, fsync: false, ..EmbeddedOptions::default() }
 }

@@ -34,16 +34,20 @@ async fn connections_before_login_use_little_memory() {
     for (security, sent) in [(&["--sasl"][..], &api_versions[..]), (&["--tls", "--sasl"], &client_hello)] {
         let mut broker = LimitedBroker::start_with(security);
         let metric = |name: &str| broker.node.metric(&format!("ketcd_server_connections_{name}")) as usize;
-        let (before, accepted, begun) = (broker.memory_bytes(), metric("accepted_total"), Instant::now());
-        let (mut clients, mut open, mut used) = (Vec::new(), 0, 0);
+        let before = broker.memory_bytes();
+        let accepted = metric("accepted_total");
+        let begun = Instant::now();
+        let mut clients = Vec::new();
+        let mut open = 0;
+        let mut used = 0;
         while clients.len() < count {
             for number in clients.len()..count.min(clients.len() + CONCURRENT_CONNECTIONS) {
                 clients.push(connect(&broker.node.bootstrap(), number, sent).await);
             }
             let what = "all connections are open, but for those whose time for a login has ended";
             let now_open = eventually(what, async || {
-                let (are_accepted, open) =
-                    (metric("accepted_total") >= accepted + clients.len(), metric("open"));
+                let are_accepted = metric("accepted_total") >= accepted + clients.len();
+                let open = metric("open");
                 (are_accepted && (open >= clients.len() || begun.elapsed() > LOGIN_TIME)).then_some(open)
             });
             open = open.max(now_open.await);

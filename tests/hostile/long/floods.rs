@@ -54,7 +54,8 @@ fn hostile_clients_neither_stop_a_small_broker_nor_its_normal_clients() {
         let machine = NormalClient::of_the_machine(request.clone());
         attack(&Attack { broker: &broker, address: &address, topic: &topic, normal_client: &normal_client });
         normal_client.wait_for_answers(20);
-        let (normal_client, machine) = (normal_client.stop(), machine.stop());
+        let normal_client = normal_client.stop();
+        let machine = machine.stop();
         broker.is_well_after(name, before);
         println!(
             "{name:26} normal client: median {:>8.2?}, p99 {:>8.2?}, longest {:>8.2?}; loopback: p99 {:>8.2?}; then {} MiB",

@@ -31,8 +31,10 @@ pub struct Latency {
 impl NormalClient {
     /// Sends `request`, a frame with its length, to `address`. Every answer must be a frame.
     pub fn start(address: &str, request: Bytes) -> Self {
-        let (stop, answers) = (Arc::<AtomicBool>::default(), Arc::<AtomicUsize>::default());
-        let (stopped, counted) = (Arc::clone(&stop), Arc::clone(&answers));
+        let stop = Arc::<AtomicBool>::default();
+        let answers = Arc::<AtomicUsize>::default();
+        let stopped = Arc::clone(&stop);
+        let counted = Arc::clone(&answers);
         let mut socket = TcpStream::connect(address).expect("the broker accepts connections");
         socket.set_nodelay(true).unwrap();
         socket.set_read_timeout(Some(TIMEOUT)).unwrap();

@@ -129,7 +129,8 @@ fn txn(random: &mut Random, newest: i64, depth: usize) -> Txn {
             })
             .collect()
     };
-    let (success, failure) = (branch(), branch());
+    let success = branch();
+    let failure = branch();
     Txn::new().when(compares).and_then(success).or_else(failure)
 }
 

@@ -172,7 +172,8 @@ impl Brokers {
 
     /// Sets or deletes a dynamic configuration key of one broker.
     pub async fn alter_broker(&self, by: i32, broker: i32, key: &str, value: Option<&str>) {
-        let (bootstrap, broker) = (self.bootstrap(by), broker.to_string());
+        let bootstrap = self.bootstrap(by);
+        let broker = broker.to_string();
         let (code, message) =
             client::alter_config(&bootstrap, (client::BROKER, &broker), key, value).await.unwrap();
         assert_eq!(code, ErrorCode::None, "{message}");

@@ -44,7 +44,8 @@ impl Load {
     async fn start(brokers: &Brokers) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let all: Vec<String> = (1..=3).map(|id| brokers.bootstrap(id)).collect();
-        let (mut producers, mut acked) = (Vec::new(), Vec::new());
+        let mut producers = Vec::new();
+        let mut acked = Vec::new();
         for partition in 0..3 {
             let producer = Producer::new(&all[1], "t", partition, 200).await;
             let (sender, receiver) = watch::channel(0);

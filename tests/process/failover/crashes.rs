@@ -65,7 +65,8 @@ async fn frozen_leader_is_replaced_only_after_its_lease_expires() {
     assert!(brokers.total(&[2, 3], "ketcd_replication_sessions_ended_total") < 0.1, "no evidence");
 
     // It continues, learns that its registration has expired, registers again, and follows.
-    let (pid, from) = (brokers.at(1).pid(), brokers.at(1).line_count());
+    let pid = brokers.at(1).pid();
+    let from = brokers.at(1).line_count();
     brokers.thaw(1);
     brokers.at(1).wait_for_line(from, "registered");
     brokers

@@ -107,7 +107,8 @@ impl Wait {
 /// Awaits `future`, and fails after [`TIMEOUT`].
 #[track_caller]
 pub fn in_time<F: IntoFuture>(future: F) -> impl Future<Output = F::Output> {
-    let (caller, future) = (std::panic::Location::caller(), future.into_future());
+    let caller = std::panic::Location::caller();
+    let future = future.into_future();
     async move {
         let result = tokio::time::timeout(TIMEOUT, future).await;
         result.unwrap_or_else(|_| panic!("not within {TIMEOUT:?}: the wait at {caller}"))

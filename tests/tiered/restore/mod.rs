@@ -33,7 +33,8 @@ fn restore_from(tiered: &Tiered, from: &str, flags: &str) -> CommandOutput {
 }
 
 fn restore(tiered: &Tiered, flags: &str) -> CommandOutput {
-    let (endpoint, keys) = (tiered.bucket.endpoint(), tiered.bucket.credentials_file());
+    let endpoint = tiered.bucket.endpoint();
+    let keys = tiered.bucket.credentials_file();
     let flags =
         format!("--endpoint {endpoint} --region {REGION} --credentials-file {} {flags}", keys.display());
     restore_from(tiered, &tiered.bucket.url(), &flags)
@@ -143,7 +144,8 @@ fn three_brokers_come_back_from_the_bucket_twice() {
     let settings =
         [OFTEN, "min.insync.replicas=2", authorizer, "super.users=User:ANONYMOUS", "etcd.insecure=true"];
     run(3, &settings, async |tiered| {
-        let (partition, brokers) = (tiered.create_evicted(&[1, 2, 3]).await, tiered.cluster.bootstraps());
+        let partition = tiered.create_evicted(&[1, 2, 3]).await;
+        let brokers = tiered.cluster.bootstraps();
         for (topic, replicas) in [("plain", 3), ("single", 1)] {
             tiered.cluster.create_topic(topic, 1, replicas, &[("retention.ms", "123456789")]).await;
             tiered.partition(topic, 0).write(0..2).await;
@@ -202,7 +204,8 @@ fn three_brokers_come_back_from_the_bucket_twice() {
 #[test]
 fn restored_offsets_load_once_and_stay_capped_while_their_backup_fails() {
     run(1, &[OFTEN, "offsets.topic.num.partitions=1"], async |tiered| {
-        let (partition, brokers) = (tiered.create_evicted(&[1]).await, tiered.cluster.bootstraps());
+        let partition = tiered.create_evicted(&[1]).await;
+        let brokers = tiered.cluster.bootstraps();
         // Together, these need several values in etcd and several batches.
         let long: Vec<_> = (0..40).map(|number| format!("{number:x<4000}")).collect();
         for group in long.iter().map(String::as_str).chain(["moved", "deleted", "kept"]) {
@@ -371,7 +374,8 @@ fn take_over_fences_the_old_cluster_also_after_an_interruption() {
 fn take_over_leaves_the_bucket_alone_if_etcd_refuses_changes() {
     run(1, &[], async |tiered| {
         until_announced(tiered, &["Comes back"]);
-        let (markers, mut etcd) = (tiered.bucket.list("store"), tiered.cluster.etcd.client().await);
+        let markers = tiered.bucket.list("store");
+        let mut etcd = tiered.cluster.etcd.client().await;
         etcd.alarm(etcd_client::AlarmAction::Activate, etcd_client::AlarmType::Nospace, None).await.unwrap();
         assert_ne!(restore(tiered, "--cluster other --take-over --yes").code, 0);
         assert_eq!(tiered.bucket.list("store"), markers);
@@ -420,9 +424,10 @@ fn damaged_backups_are_named_and_earlier_ones_restore() {
         tiered.command("user add alice").ok();
         until_announced(tiered, &["1 user"]);
         lose_everything(tiered).await;
-        let (mut metadata, offsets) =
-            (backups(tiered, "/metadata/"), backups(tiered, "/offsets/").pop().unwrap());
-        let (newest, earlier) = (metadata.pop().unwrap(), format!("--backup {}", metadata.pop().unwrap()));
+        let mut metadata = backups(tiered, "/metadata/");
+        let offsets = backups(tiered, "/offsets/").pop().unwrap();
+        let newest = metadata.pop().unwrap();
+        let earlier = format!("--backup {}", metadata.pop().unwrap());
         let manifest = tiered.manifests().pop().unwrap();
         let intact = tiered.bucket.get(&manifest);
         for name in [&newest, &offsets, &manifest] {
@@ -472,8 +477,10 @@ fn partition_whose_folder_is_gone_is_named_and_begins_again() {
 
 #[tokio::test]
 async fn broker_with_an_embedded_store_comes_back_from_a_folder() {
-    let (folder, parent) = (harness::directory(), harness::directory());
-    let (url, data) = (format!("file://{}", folder.path().display()), parent.path().join("data"));
+    let folder = harness::directory();
+    let parent = harness::directory();
+    let url = format!("file://{}", folder.path().display());
+    let data = parent.path().join("data");
     let restore = |flags: &[&str]| {
         program::run(
             &[&["meta", "restore", &url, "--timeout", "60s", "--data", data.to_str().unwrap()], flags]

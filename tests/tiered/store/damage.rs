@@ -52,7 +52,8 @@ async fn assert_trim_repairs(tiered: &Tiered, partition: &Partition) {
 #[test]
 fn wrong_bucket() {
     run(1, &[], async |tiered| {
-        let (partition, wrong) = (create_and_stop(tiered).await, Bucket::start().unwrap());
+        let partition = create_and_stop(tiered).await;
+        let wrong = Bucket::start().unwrap();
         tiered.cluster.at(1).add_settings(&wrong.settings());
         assert_tiering_stops(tiered, &partition, "remote.storage.url").await;
         assert_eq!(wrong.list(""), [""; 0]);

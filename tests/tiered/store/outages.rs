@@ -63,7 +63,8 @@ fn hundred_cold_partitions_small_cache() {
     let _permit = Weight::Heavy.take();
     run(1, &[&format!("remote.storage.cache.bytes={CACHE_BYTES}")], async |tiered| {
         tiered.cluster.create_topic("t", 100, 1, &topic_settings(&[])).await;
-        let (broker, mut unread) = (&tiered.cluster.brokers[&1], (0..100).collect::<BTreeSet<_>>());
+        let broker = &tiered.cluster.brokers[&1];
+        let mut unread = (0..100).collect::<BTreeSet<_>>();
         let mut peer = broker.peer().await;
         for index in 0..100 {
             for _ in 0..3 {

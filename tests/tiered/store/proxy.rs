@@ -17,7 +17,8 @@ fn call_is_applied_when_its_action_says_so_also_after_its_client_has_gone() {
     for (action, waits, objects) in cases {
         bucket.set_rule(move |_| action);
         block_on(async {
-            let (client, path) = (bucket.client(), bucket.path("a/b"));
+            let client = bucket.client();
+            let path = bucket.path("a/b");
             let put = tokio::spawn(async move { client.put(&path, "x".into()).await });
             if waits {
                 assert_eq!(bucket.until_held().name, "a/b");
@@ -36,7 +37,8 @@ fn call_is_applied_when_its_action_says_so_also_after_its_client_has_gone() {
 fn calls_are_recorded_with_kind_and_name_also_in_a_network() {
     scenario::run_in_network(|network| async move {
         let Ok(bucket) = Bucket::start_in(&network).inspect_err(|why| skip(why)) else { return };
-        let (client, path) = (bucket.client(), bucket.path("a/b"));
+        let client = bucket.client();
+        let path = bucket.path("a/b");
         let mut upload = client.put_multipart(&path).await.unwrap();
         upload.put_part("xyz".into()).await.unwrap();
         upload.complete().await.unwrap();

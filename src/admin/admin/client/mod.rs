@@ -413,7 +413,8 @@ pub fn name_of(topic: &MetadataResponseTopic) -> String {
 
 /// The address that a broker advertises, with an IPv6 address in brackets.
 pub fn address_of(broker: &metadata_response::MetadataResponseBroker) -> String {
-    let (host, port) = (broker.host.as_str(), broker.port);
+    let host = broker.host.as_str();
+    let port = broker.port;
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 

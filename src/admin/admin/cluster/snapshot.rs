@@ -187,7 +187,8 @@ async fn query_broker(cluster: &mut Cluster, id: i32, seen: &mut ClusterSnapshot
         let problems = peer.broker_config_entry(id, PROBLEMS_ENTRY).await?;
         if problems.is_none() && is_denied(peer, id).await {
             let text = "not checked for problems: this needs the DescribeConfigs permission on the cluster";
-            let (kind, text) = ("not_authorized".to_owned(), text.to_owned());
+            let kind = "not_authorized".to_owned();
+            let text = text.to_owned();
             seen.warnings.push(BrokerProblem { broker: id, kind, count: 1, text });
             return Ok(());
         }

@@ -59,7 +59,8 @@ pub struct PartitionLag {
 pub async fn lags(cluster: &mut Cluster, groups: &[String], topics: &[String]) -> Outcome<Vec<GroupLag>> {
     let named = !groups.is_empty();
     let names = if named { groups.to_vec() } else { all(cluster).await? };
-    let (mut seen, mut lags) = (Vec::new(), Vec::new());
+    let mut seen = Vec::new();
+    let mut lags = Vec::new();
     for name in names {
         match position(cluster, &name, topics).await {
             Ok(Some(position)) => seen.push(position),

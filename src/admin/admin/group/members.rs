@@ -80,7 +80,8 @@ impl Group {
         if self.members.is_empty() && matches!(self.state.as_str(), "Empty" | "Dead") {
             return Ok(());
         }
-        let (name, state) = (&self.group, &self.state);
+        let name = &self.group;
+        let state = &self.state;
         let members = count(self.members.len(), "member");
         Err(Error::failure(format!("group {name:?} is active ({state}, {members}): nothing was {done}"))
             .help("stop its consumers first; a member that died is gone when its session timeout has passed")

@@ -21,7 +21,8 @@ pub async fn start_offsets(cluster: &mut Cluster, group: &str) -> Outcome<(Offse
     let response = cluster.call_coordinator(Kind::Group, group, request, |response| {
         response.groups.first().map_or(0, |it| it.error.code())
     });
-    let (mut offsets, mut lags) = (Offsets::new(), Lags::new());
+    let mut offsets = Offsets::new();
+    let mut lags = Lags::new();
     for described in response.await?.groups {
         check(cluster, format!("offsets of group {group:?}"), described.error, described.message)?;
         for topic in described.topics {

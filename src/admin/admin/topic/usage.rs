@@ -25,7 +25,8 @@ impl UsageQuery {
         }
         if let Some(time) = self.rate {
             let clock = Clock::system();
-            let (begun, before) = (clock.elapsed(), cluster.known_offsets(topics, END).await);
+            let begun = clock.elapsed();
+            let before = cluster.known_offsets(topics, END).await;
             tokio::time::sleep(time).await;
             let seconds = (clock.elapsed() - begun).as_secs_f64();
             let rates =

@@ -34,7 +34,8 @@ impl Candidate {
             nodes = values.find_map(|value| serde_json::from_str(value).ok()).unwrap_or_default();
         }
         let brokers = metadata.brokers.iter().map(|broker| {
-            let (id, rack) = (broker.node_id.0, broker.rack.as_ref().map(ToString::to_string));
+            let id = broker.node_id.0;
+            let rack = broker.rack.as_ref().map(ToString::to_string);
             Self { id, location: Location { rack, node: nodes.remove(&id) } }
         });
         brokers.collect()

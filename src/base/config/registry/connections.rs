@@ -29,7 +29,8 @@ pub(in crate::config) fn connection_overrides(text: &str) -> (BTreeMap<IpAddr, u
         let address = address.trim_start_matches('[').trim_end_matches(']');
         Some((address.parse().ok()?, count.parse().ok()?))
     };
-    let (mut overrides, mut others) = (BTreeMap::new(), Vec::new());
+    let mut overrides = BTreeMap::new();
+    let mut others = Vec::new();
     for entry in text.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
         match parse(entry) {
             Some((address, count)) => drop(overrides.insert(address, count)),

@@ -106,7 +106,8 @@ pub(super) fn name_of(declaration: &str) -> &str {
 
 /// Reads headings and keys. `update` applies to keys that do not state when they can change.
 pub(super) fn read(text: &'static str, update: Update) -> Vec<Key> {
-    let (mut heading, mut tier) = ("", Support::Effective);
+    let mut heading = "";
+    let mut tier = Support::Effective;
     let mut keys = Vec::new();
     for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         if let Some((title, effect)) = line.strip_prefix('[').and_then(|line| line.split_once(']')) {

@@ -25,7 +25,8 @@ pub fn fill_in_addresses(
     read: &ReadText,
     problems: &mut Vec<Problem>,
 ) -> Result<String, String> {
-    let (mut known, mut missing) = (Vec::new(), Vec::new());
+    let mut known = Vec::new();
+    let mut missing = Vec::new();
     for text in entry.value.split(',') {
         let filled = fill_in(KEY, text, env, read).and_then(|filled| match filled.split_once("://") {
             Some((_, address)) if has_file(text) && (address.is_empty() || address.starts_with(':')) => {

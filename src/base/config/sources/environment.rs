@@ -146,7 +146,8 @@ pub fn in_file(text: &str) -> Option<BTreeMap<String, String>> {
         text.split(['\n', '\r']).map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
     let variables = lines.map(|line| {
         let (name, value) = line.strip_prefix("export ").unwrap_or(line).split_once('=')?;
-        let (name, value) = (name.trim(), value.trim());
+        let name = name.trim();
+        let value = value.trim();
         let is_name = name
             .bytes()
             .all(|letter| letter.is_ascii_uppercase() || letter.is_ascii_digit() || letter == b'_');
@@ -163,7 +164,8 @@ fn secret_files(env: &BTreeMap<String, String>, read: &ReadText, problems: &mut 
     let mut entries = Vec::new();
     for (variable, key) in SECRET_FILES {
         let Some(file) = env.get(*variable).filter(|file| !file.is_empty()) else { continue };
-        let (path, origin) = (Path::new(SECRETS).join(file), Origin::Env { name: (*variable).to_owned() });
+        let path = Path::new(SECRETS).join(file);
+        let origin = Origin::Env { name: (*variable).to_owned() };
         let value = if key.ends_with(".location") {
             // A name may also be relative to the working directory.
             let is_here = !sys::files::read::exists(&path) && sys::files::read::exists(Path::new(file));

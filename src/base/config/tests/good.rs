@@ -258,7 +258,8 @@ fn changed_etcd_password_is_read_again() {
 fn topic_value_overrides_broker_then_cluster_then_file_then_default() {
     let config = with_set(Mode::Dev, &["log.retention.ms=4"]);
     let none = BTreeMap::new();
-    let (broker, cluster) = (map(&[("log.retention.ms", "2")]), map(&[("log.retention.ms", "3")]));
+    let broker = map(&[("log.retention.ms", "2")]);
+    let cluster = map(&[("log.retention.ms", "3")]);
     let retention = |overrides: &[(&str, &str)], dynamic: Dynamic<'_>| {
         config.topic_config(&map(overrides), &dynamic).retention_ms
     };
@@ -423,7 +424,8 @@ fn rejected_changes_report_key_value_and_rule() {
 #[test]
 fn group_configuration_respects_bounds_and_heartbeat_interval() {
     let config = with_set(Mode::Dev, &["group.consumer.min.heartbeat.interval.ms=1000"]);
-    let (dynamic, nothing) = (Dynamic::default(), BTreeMap::new());
+    let dynamic = Dynamic::default();
+    let nothing = BTreeMap::new();
     let change =
         |name, value| validate_change(&config, &dynamic, Owner::Group, &nothing, &[set(name, value)]);
     let after = change("consumer.heartbeat.interval.ms", "1000").unwrap();

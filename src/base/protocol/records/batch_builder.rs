@@ -114,7 +114,8 @@ impl BatchBuilder {
             put_bytes(body, *value);
         }
 
-        let (batch_bytes, record_bytes) = (self.records.len(), body.len());
+        let batch_bytes = self.records.len();
+        let record_bytes = body.len();
         let full = BatchFull { batch_bytes, record_bytes };
         if batch_bytes + record_bytes + 5 > RECORDS_BYTES_MAX {
             return Err(full);

@@ -289,7 +289,8 @@ impl OutputLimit {
     /// Reserves space in `output` for `more` bytes, at most one byte beyond the limit. Blocks while the budget is
     /// exhausted.
     pub(super) fn make_room(&mut self, output: &mut Vec<u8>, more: usize) {
-        let (needed, capacity) = (output.len() + more, output.capacity());
+        let needed = output.len() + more;
+        let capacity = output.capacity();
         if needed <= capacity {
             return;
         }

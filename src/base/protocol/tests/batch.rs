@@ -134,7 +134,8 @@ fn crc_detects_any_changed_bit() {
 
 #[test]
 fn split_returns_consecutive_batches_without_copying() {
-    let (first, second) = (batch(1), batch(5));
+    let first = batch(1);
+    let second = batch(5);
     let both = Bytes::from([first.as_ref(), &second].concat());
     let parts: Vec<_> = split(&both).map(Result::unwrap).collect();
     assert_eq!(parts.len(), 2);

@@ -45,7 +45,9 @@ fn header_and_guard_accept_every_request_that_kafka_writes() {
     let mut accepted = 0;
     for line in lines(REQUESTS) {
         let number = |at: usize| line[at].parse::<i16>().unwrap();
-        let (key, version, body_bytes) = (number(0), number(1), line[2].parse::<usize>().unwrap());
+        let key = number(0);
+        let version = number(1);
+        let body_bytes = line[2].parse::<usize>().unwrap();
         let frame = bytes(line[3]);
         if !api(key).is_some_and(|api| api.decodes(version)) {
             assert_eq!(guard::check(key, version, &[]), Err(DecodeError::Unknown { key, version }));

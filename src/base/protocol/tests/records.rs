@@ -17,7 +17,9 @@ fn build(codec: Codec, records: &[Owned]) -> Bytes {
     for (timestamp, key, value, headers) in records {
         let headers: Vec<(&[u8], Option<&[u8]>)> =
             headers.iter().map(|(key, value)| (key.as_slice(), value.as_deref())).collect();
-        let (timestamp, key, value) = (*timestamp, key.as_deref(), value.as_deref());
+        let timestamp = *timestamp;
+        let key = key.as_deref();
+        let value = value.as_deref();
         builder.push(NewRecord { timestamp, key, value, headers: &headers }).unwrap();
     }
     builder.build()
@@ -113,7 +115,9 @@ fn the_crate_reads_what_the_builder_writes() {
     for (timestamp, key, value, headers) in &records {
         let headers: Vec<(&[u8], Option<&[u8]>)> =
             headers.iter().map(|(key, value)| (key.as_slice(), value.as_deref())).collect();
-        let (timestamp, key, value) = (*timestamp, key.as_deref(), value.as_deref());
+        let timestamp = *timestamp;
+        let key = key.as_deref();
+        let value = value.as_deref();
         batch.push(NewRecord { timestamp, key, value, headers: &headers }).unwrap();
     }
     let theirs = RecordBatchDecoder::decode(&mut batch.build()).unwrap().records;

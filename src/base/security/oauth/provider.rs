@@ -36,7 +36,8 @@ impl KeyProvider {
 
     /// Requests the keys, and tries again after failures that may be temporary.
     pub async fn first_keys(&self) -> Result<KeySet, FetchError> {
-        let (mut pause, mut left) = (self.backoff.max(Duration::from_millis(1)), self.backoff_max);
+        let mut pause = self.backoff.max(Duration::from_millis(1));
+        let mut left = self.backoff_max;
         loop {
             match self.keys().await {
                 Err(FetchError::Temporary(_)) if !left.is_zero() => tokio::time::sleep(pause.min(left)).await,

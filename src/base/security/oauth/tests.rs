@@ -20,7 +20,8 @@ fn claims() -> Value {
 
 #[test]
 fn only_complete_and_signed_tokens_are_accepted() {
-    let (signer, other) = (Signer::generate(), Signer::generate());
+    let signer = Signer::generate();
+    let other = Signer::generate();
     let keys = json!({"keys": [signer.key("1"), other.key("2"), {"kty": "oct", "k": "x"}]});
     let verifier = TokenVerifier::new(rules(), KeySet::parse(keys.to_string().as_bytes()).unwrap());
     let header = json!({"alg": "ES256", "kid": "1"});
@@ -78,7 +79,8 @@ fn rsa_signature_of_rfc_7515_is_accepted_with_each_form_of_the_key() {
 
 #[test]
 fn keys_may_share_an_id_and_those_for_encryption_check_no_token() {
-    let (signer, other) = (Signer::generate(), Signer::generate());
+    let signer = Signer::generate();
+    let other = Signer::generate();
     let header = json!({"alg": "ES256", "kid": "1"});
     let rsa = json!({"kty": "RSA", "kid": "1", "e": "AQAB", "n": RSA_MODULUS});
     let malformed = json!({"kty": "EC", "kid": 1, "x": null});

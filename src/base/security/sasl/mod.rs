@@ -151,7 +151,8 @@ impl ServerExchange {
                 let verifier =
                     verifier.unwrap_or_else(|| Verifier::of_unknown_user(hash, &first.user, process_key));
                 let (exchange, reply) = scram::ServerExchange::begin(hash, &first, verifier, nonce);
-                let (ClientFirst { user, is_token, .. }, exchange) = (first, Box::new(exchange));
+                let ClientFirst { user, is_token, .. } = first;
+                let exchange = Box::new(exchange);
                 Ok(Step::Challenge(reply, Self::AwaitsProof { mechanism, user, is_token, exchange }))
             }
             Self::AwaitsProof { user, is_token, exchange, .. } => {

@@ -185,7 +185,8 @@ impl ServerExchange {
         let nonce = format!("{}{nonce}", first.nonce);
         let reply = format!("r={nonce},s={},i={}", STANDARD.encode(&verifier.salt), verifier.iterations);
         let messages = format!("{},{reply}", first.bare);
-        let (client_nonce, binding) = (first.nonce.clone(), STANDARD.encode(&first.header));
+        let client_nonce = first.nonce.clone();
+        let binding = STANDARD.encode(&first.header);
         (Self { hash, verifier, nonce, client_nonce, binding, messages }, reply)
     }
 

@@ -64,7 +64,8 @@ pub fn server_name(host: &str) -> Result<ServerName<'static>, rustls::Error> {
 /// Connects a client to a server that it knows as `host`.
 pub fn attempt(server: &ServerConfig, client: &ClientConfig, host: &str) -> Result<(), Failure> {
     // A resumed session would check no certificate, and a stored one would displace that of a real client.
-    let (mut server, mut client) = (server.clone(), client.clone());
+    let mut server = server.clone();
+    let mut client = client.clone();
     server.session_storage = Arc::new(NoServerSessionStorage {});
     client.resumption = Resumption::disabled();
     let client = server_name(host).and_then(|name| ClientConnection::new(Arc::new(client), name));

@@ -92,7 +92,8 @@ impl<S: Side> Tls<S> {
         now_ms: Millis,
         check: impl FnOnce(&S) -> Result<(), TlsError>,
     ) -> Result<bool, TlsError> {
-        let (current, stores) = (self.current.load_full(), Stores::read(&self.keys)?);
+        let current = self.current.load_full();
+        let stores = Stores::read(&self.keys)?;
         if stores == current.stores {
             return Ok(false);
         }

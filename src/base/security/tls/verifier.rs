@@ -32,7 +32,8 @@ pub struct Verifier {
 
 impl Verifier {
     pub fn new(keys: &TlsSettings, trusted: Trusted) -> Result<Self, TlsError> {
-        let (anchors, peers) = (anchors(&trusted.authorities)?, anchors(&trusted.peers)?);
+        let peers = anchors(&trusted.peers)?;
+        let anchors = anchors(&trusted.authorities)?;
         if anchors.is_empty() && peers.is_empty() {
             return Err(TlsError::missing("trusted certificate"));
         }

@@ -102,7 +102,8 @@ impl Order<'_> {
             if self.count(to) + 2 > *many {
                 return None;
             }
-            let (mut path, mut at) = (Vec::new(), to);
+            let mut path = Vec::new();
+            let mut at = to;
             while let Some((by, index)) = reached.get(&at) {
                 path.push((*index, at));
                 at = *by;

@@ -333,7 +333,8 @@ impl<'a> Draft<'a> {
     }
 
     fn even_round(&mut self) -> bool {
-        let (mut movable, mut moved) = (Movable::new(), false);
+        let mut movable = Movable::new();
+        let mut moved = false;
         while let Some((index, from, to)) = self.next_even(&mut movable) {
             self.replace(index, from, to);
             moved = true;
@@ -415,7 +416,8 @@ impl<'a> Draft<'a> {
 
     fn into_plan(self) -> Plan {
         let changed = self.changed.iter().filter_map(|index| {
-            let (placed, replicas) = (self.partitions.get(*index)?, self.replicas_of(*index));
+            let placed = self.partitions.get(*index)?;
+            let replicas = self.replicas_of(*index);
             let copies = replicas.iter().filter(|id| !placed.replicas.contains(id)).count();
             (replicas != placed.replicas).then(|| placed.move_to(replicas.to_vec(), copies))
         });

@@ -113,14 +113,16 @@ mod tests {
     use crate::types::{LeaderEpoch, PartitionEpoch, TopicId};
 
     fn state(epoch: i32) -> PartitionImage {
-        let (leader_epoch, partition_epoch) = (LeaderEpoch(epoch), PartitionEpoch(epoch.into()));
+        let leader_epoch = LeaderEpoch(epoch);
+        let partition_epoch = PartitionEpoch(epoch.into());
         PartitionImage { leader_epoch, partition_epoch, ..PartitionImage::default() }
     }
 
     #[test]
     fn changes_lead_from_the_whole_copy_to_each_later_image() {
         let directory = support::directory();
-        let (copy, changes) = (directory.path().join("ketcd-metadata"), directory.path().join(FILE_NAME));
+        let copy = directory.path().join("ketcd-metadata");
+        let changes = directory.path().join(FILE_NAME);
         let ids: Vec<TopicId> = (1..=3).map(|id| TopicId::new(uuid::Uuid::from_u128(id)).unwrap()).collect();
         let mut image = ClusterImage { revision: 1, ..ClusterImage::default() };
         image.put_topic(ids[0], 1, vec![state(1), state(1)]);

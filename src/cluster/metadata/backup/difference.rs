@@ -138,7 +138,8 @@ struct States<'s> {
 
 impl States<'_> {
     fn of_topic(&self, id: TopicId) -> Option<Difference> {
-        let (was, is) = (self.before.topic_by_id(id), self.after.topic_by_id(id));
+        let was = self.before.topic_by_id(id);
+        let is = self.after.topic_by_id(id);
         let name = &self.before.topics.get(&id).or(self.after.topics.get(&id))?.name;
         let undo_ends_earlier =
             |was: &UndeleteInfo| self.after.undo(id).is_none_or(|is| is.until_ms < was.until_ms);
@@ -150,7 +151,8 @@ impl States<'_> {
             (None, Some(_)) => ("comes back, with the records that brokers still have".to_owned(), None),
             (Some(was), Some(is)) if was.name != is.name => (format!("gets the name {}", is.name), None),
             (Some(was), Some(is)) if was.partitions.len() != is.partitions.len() => {
-                let (was, is) = (was.partitions.len(), is.partitions.len());
+                let was = was.partitions.len();
+                let is = is.partitions.len();
                 (format!("has {is} partitions instead of {was}; those with records stay"), None)
             }
             (None, None) if self.before.undo(id).is_some() && !self.after.topics.contains_key(&id) => {
@@ -242,7 +244,8 @@ impl States<'_> {
 
     fn of_features(&self) -> impl Iterator<Item = Difference> {
         FEATURES.iter().filter_map(|feature| {
-            let (was, is) = (self.before.level(feature), self.after.level(feature));
+            let was = self.before.level(feature);
+            let is = self.after.level(feature);
             let what = format!("feature {} is at level {is} instead of {was}", feature.name);
             (was != is).then(|| Difference::new(Key::Cluster, what, None))
         })

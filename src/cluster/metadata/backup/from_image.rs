@@ -30,7 +30,8 @@ impl Backup {
             entries: E,
             revisions: R,
         }
-        let (entries, revisions) = (Object(|| entries(image, taken_ms)), Object(|| revisions(image)));
+        let entries = Object(|| entries(image, taken_ms));
+        let revisions = Object(|| revisions(image));
         let file =
             File { cluster_id: &image.cluster_id, revision: image.revision, taken_ms, entries, revisions };
         checksum::add_to_json(TITLE, &file)

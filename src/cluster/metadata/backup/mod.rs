@@ -76,7 +76,8 @@ impl Backup {
     }
 
     fn empty(cluster_id: String, revision: i64, taken_ms: Millis) -> Self {
-        let (entries, revisions) = (BTreeMap::new(), BTreeMap::new());
+        let entries = BTreeMap::new();
+        let revisions = BTreeMap::new();
         Self { cluster_id, revision, taken_ms, entries, revisions }
     }
 

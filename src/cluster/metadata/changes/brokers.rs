@@ -43,7 +43,8 @@ impl Metadata {
     /// Sets both flags of [`Metadata::set_flags`], unless a registration differs from that in `image` (rule U6). Returns whether they are set.
     pub async fn stop_if_brokers_are_as_in(&self, image: Arc<ClusterImage>) -> Result<bool, MetadataError> {
         let stop = |value: &mut BrokerImage| (value.draining, value.stopping) = (true, true);
-        let (session, id) = (Arc::clone(&self.0.context.session), self.broker_id());
+        let session = Arc::clone(&self.0.context.session);
+        let id = self.broker_id();
         let changed = self.change(Key::BrokerLive(id), move |now| {
             if !now.image.has_same_brokers(&image) {
                 return Ok(Decision::Unchanged);
@@ -98,7 +99,9 @@ impl Metadata {
         self.change(Key::BrokerMeta(id), move |now: &CurrentState<BrokerMetaValue>| {
             let live = now.image.brokers.get(&id).ok_or(MetadataError::BrokerNotLive { id })?;
             let record = now.record.clone().unwrap_or_else(|| Record::new(BrokerMetaValue::default()));
-            let (endpoints, rack, node) = (live.endpoints.clone(), live.rack.clone(), live.node.clone());
+            let endpoints = live.endpoints.clone();
+            let rack = live.rack.clone();
+            let node = live.node.clone();
             let value = BrokerMetaValue { endpoints, rack, node, ..record.value.clone() };
             if now.record.is_some() && value == record.value {
                 return Ok(Decision::Unchanged);
@@ -146,7 +149,8 @@ fn rewrite_registration(
     let Some((stored, record)) = stored.zip(now.record.clone()) else {
         return Err(MetadataError::NotFound { what: format!("registration of broker {id}") });
     };
-    let (lease, read) = (stored.lease, stored.mod_revision);
+    let lease = stored.lease;
+    let read = stored.mod_revision;
     Ok((record.value != wanted)
         .then(|| builders::change_registration(&now.keys, id, &record.with(wanted), lease, read)))
 }

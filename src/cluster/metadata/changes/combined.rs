@@ -74,7 +74,8 @@ impl EtcdContext {
     async fn write_together(&self, steps: &[Step], decide: &Decide) -> Vec<(TopicId, Sent)> {
         for attempt in 0..ATTEMPTS {
             let Some(found) = self.read_all(steps).await else { break };
-            let (mut all, mut parts) = (GuardedTxn::new("change of topics"), Vec::new());
+            let mut all = GuardedTxn::new("change of topics");
+            let mut parts = Vec::new();
             for &(topic, step) in steps {
                 let own = self.decide_to_write((topic, step), &found, attempt > 0, decide);
                 if let Some(own) = own.filter(|own| all.has_room_for(own)) {

@@ -61,7 +61,9 @@ mod tests {
 
     #[test]
     fn only_changes_of_the_same_key_wait_and_no_queue_is_left() {
-        let (key_locks, key, other) = (KeyLocks::default(), Key::Cluster, Key::ProducerIds);
+        let key_locks = KeyLocks::default();
+        let key = Key::Cluster;
+        let other = Key::ProducerIds;
         let first = key_locks.take(&key).now_or_never().unwrap();
         assert!(key_locks.take(&key).now_or_never().is_none());
         assert!(key_locks.take(&other).now_or_never().is_some());

@@ -37,7 +37,8 @@ impl Metadata {
     /// about 115 partitions fit in one transaction, and several transactions run concurrently. Build each `value` from
     /// [`ClusterImage::partition_record`](crate::metadata::image::ClusterImage::partition_record).
     pub async fn change_partitions(&self, changes: Vec<PartitionChange>) -> Vec<PartitionOutcome> {
-        let (context, count) = (self.0.context.clone(), changes.len());
+        let context = self.0.context.clone();
+        let count = changes.len();
         let done = self.run(async move { change_all(&context, changes).await }).await;
         done.unwrap_or_else(|error| vec![PartitionOutcome::NotSent(error); count])
     }

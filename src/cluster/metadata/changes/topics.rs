@@ -96,7 +96,9 @@ impl Metadata {
         steps: BTreeMap<TopicId, DeletionStep>,
     ) -> BTreeMap<TopicId, Result<i64, MetadataError>> {
         let topics: Vec<_> = steps.keys().copied().collect();
-        let (context, me, steps) = (self.0.context.clone(), self.broker_id(), Vec::from_iter(steps));
+        let context = self.0.context.clone();
+        let me = self.broker_id();
+        let steps = Vec::from_iter(steps);
         let advance = async move {
             // The replicas and ISRs come from the image. Outdated ones would name brokers that lack records.
             if steps.iter().any(|(_, step)| matches!(step, DeletionStep::BeginWithUndo(_))) {

@@ -437,7 +437,8 @@ impl Connector {
             .with_progress_notify()
             .with_fragment();
         self.call_any_endpoint(|client: Client| {
-            let (from, options) = (from.clone(), Some(options.clone()));
+            let from = from.clone();
+            let options = Some(options.clone());
             let mut client = client.watch_client().max_decoding_message_size(DECODED_BYTES_MAX);
             async move { client.watch(from, options).await }
         })

@@ -25,7 +25,8 @@ pub fn older_record(known: &ClusterImage, fresh: &ClusterImage) -> Option<Metada
         };
         let (index, (seen, now)) =
             (0..).zip(before.partitions.iter().zip(&topic.partitions)).find(is_older)?;
-        let (seen, now) = (epochs(seen), epochs(now));
+        let seen = epochs(seen);
+        let now = epochs(now);
         let lost = format!("has {now} for {}-{index}, this node has seen {seen}", topic.name);
         Some(MetadataError::ChangeRolledBack { lost })
     })

@@ -584,7 +584,8 @@ mod tests {
         });
         round_trips(ConfigValue { entries: [("retention.ms".to_owned(), "1".to_owned())].into() });
         round_trips(ProducerIdsValue { next: 3000 });
-        let (who, what) = ("User:a".to_owned(), "created topic t".to_owned());
+        let who = "User:a".to_owned();
+        let what = "created topic t".to_owned();
         round_trips(AuditValue { at_ms: 1, broker: BrokerId(2), who, what, revision: 9 });
     }
 

@@ -252,7 +252,8 @@ mod tests {
 
         /// After a broker that knows `known` has held the safer values.
         fn held_by(&self, known: &ClusterImage) -> Self {
-            let (fresh, mut etcd) = (self.at(100), self.clone());
+            let fresh = self.at(100);
+            let mut etcd = self.clone();
             let defaults = [("retention.ms", "1000"), ("cleanup.policy", "delete")]
                 .map(|(key, value)| (key.into(), value.into()));
             let lost = lost_in_restore(known, &fresh, false, &defaults.into());
@@ -307,7 +308,8 @@ mod tests {
             losses.push((Etcd::new(), Etcd::new().with("config/groups/g", 30, config("a", "b"))));
             losses.push((Etcd::new(), Etcd::new().with("brokers/meta/4", 30, json!({"v": 1}))));
             for (number, (snapshot, seen)) in losses.iter().enumerate() {
-                let (fresh, known) = (snapshot.at(1_000), seen.at(30));
+                let fresh = snapshot.at(1_000);
+                let known = seen.at(30);
                 for known in [copy_of(&known, &fresh, true), known] {
                     assert!(contradiction(&known, &fresh, Some(20)).is_some(), "{number}");
                 }
@@ -318,7 +320,8 @@ mod tests {
     #[test]
     fn older_revision_of_a_key_is_refused_without_another_sign_of_a_restore() {
         let (snapshot, seen) = &harmful_losses()[0];
-        let (fresh, known) = (snapshot.at(1_000), seen.at(30));
+        let fresh = snapshot.at(1_000);
+        let known = seen.at(30);
         for known in [copy_of(&known, &fresh, false), known] {
             assert!(contradiction(&known, &fresh, None).is_some());
         }
@@ -327,7 +330,8 @@ mod tests {
     #[test]
     fn copy_that_is_behind_raises_no_alarm() {
         for (earlier, later) in harmful_losses() {
-            let (fresh, known) = (later.at(1_000), earlier.at(20));
+            let fresh = later.at(1_000);
+            let known = earlier.at(20);
             assert_eq!(contradiction(&copy_of(&known, &fresh, false), &fresh, None), None);
             assert_eq!(contradiction(&copy_of(&known, &fresh, true), &fresh, Some(30)), None);
             assert_eq!(Fork::in_history(&known, &later.restored(30).at(100)), None);
@@ -409,8 +413,8 @@ mod tests {
         let with = |revision, claim| {
             Etcd::new().with("config/applied/object%3Atopic%20t", revision, config("a", claim))
         };
-        let (earlier, known) =
-            (with(20, r#"{"listed":true,"made":"id"}"#), with(30, r#"{"listed":true}"#).at(30));
+        let earlier = with(20, r#"{"listed":true,"made":"id"}"#);
+        let known = with(30, r#"{"listed":true}"#).at(30);
         let held = earlier.restored(20).held_by(&known).at(101);
         assert!(held.configs == known.configs && held.held.is_empty());
         let mut backup = Backup::of_image(&earlier.at(20), 0);

@@ -84,7 +84,8 @@ impl Registrar {
     pub async fn register(&mut self, data_may_be_lost: bool) -> Result<AcceptedRegistration, MetadataError> {
         for _ in 0..ATTEMPTS {
             let (cluster, last) = tokio::join!(self.check_cluster(), self.last_registration());
-            let (cluster, last) = (cluster?, last?);
+            let cluster = cluster?;
+            let last = last?;
             // Restored metadata may be in a new etcd.
             if (self.first || self.session.is_after_restore()) && self.options.creates_login {
                 self.connector.enable_auth(&self.keys, &self.options.connection).await?;
@@ -97,7 +98,8 @@ impl Registrar {
             self.state_file.update_soon(move |state| state.lease = lease).await;
             let value = Record::new(self.session.registration.lock().clone());
             let lost = data_may_be_lost || self.disks_are_older_than(last.as_ref());
-            let (incarnation, last) = (value.value.incarnation, last.map_or(0, |last| last.mod_revision));
+            let incarnation = value.value.incarnation;
+            let last = last.map_or(0, |last| last.mod_revision);
             let txn = builders::register(&self.keys, id, &value, lease, lost, cluster);
             let txn = builders::as_last_registration(txn, &self.keys, id, incarnation, last);
             match self.connector.submit(txn).await? {

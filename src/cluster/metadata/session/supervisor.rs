@@ -169,7 +169,8 @@ impl Supervisor {
 
         match self.register().await {
             Ok(held) => {
-                let (lease, epoch) = (held.lease, held.epoch);
+                let lease = held.lease;
+                let epoch = held.epoch;
                 self.hold(held);
                 self.campaign(lease, epoch);
                 Duration::ZERO

@@ -71,7 +71,8 @@ impl<'c> Pages<'c> {
         self.from = read.last().filter(|_| page.more()).map(|last| [last.key(), &[0]].concat());
         self.limit = next_limit(read.len(), read.iter().map(|kv| kv.key().len() + kv.value().len()).sum());
         let entries = read.into_iter().map(|kv| {
-            let (create_revision, mod_revision) = (kv.create_revision(), kv.mod_revision());
+            let create_revision = kv.create_revision();
+            let mod_revision = kv.mod_revision();
             let (key, value) = kv.into_key_value();
             KeyEvent { key, mod_revision, change: Change::Put { value, create_revision } }
         });

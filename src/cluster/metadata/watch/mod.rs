@@ -202,7 +202,8 @@ impl ImageWatcher {
         known: &ClusterImage,
     ) -> Result<(Applied, KeyRevisions, Option<LastWrite>), CallError> {
         let mut pages = Pages::new(&self.context.connector, &self.context.keys, 0);
-        let (mut loading, mut revisions) = (Loading::new(&self.context.keys, known), KeyRevisions::default());
+        let mut loading = Loading::new(&self.context.keys, known);
+        let mut revisions = KeyRevisions::default();
         let mut last_write = None;
         let mut next = pages.next().await?;
         while let Some(page) = next {
@@ -278,7 +279,8 @@ impl ImageWatcher {
         let (mut requests, responses) = watch.response.split();
         let mut responses = Responses::new(responses, start);
         let mut delivery = Delivery::after(start - 1);
-        let (cell, session) = (Arc::clone(&self.context.cell), Arc::clone(&self.context.session));
+        let cell = Arc::clone(&self.context.cell);
+        let session = Arc::clone(&self.context.session);
         // The interval counts from the last full read, not from the start of this stream: streams may keep ending early.
         let mut resync =
             interval_at(self.last_read + self.options.resync_interval, self.options.resync_interval);
@@ -288,7 +290,8 @@ impl ImageWatcher {
         for timer in [&mut resync, &mut remember, &mut delivers, &mut quiet] {
             timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
         }
-        let (context, revisions) = (self.context.clone(), Arc::clone(&self.revisions));
+        let context = self.context.clone();
+        let revisions = Arc::clone(&self.revisions);
         let mut comparison = pin!(Fuse::terminated());
         let mut question = pin!(Fuse::terminated());
         loop {

@@ -159,7 +159,8 @@ impl ImageWatcher {
                 first = first.what,
                 "the restored metadata lacks changes that this broker has seen: see ketcd cluster health"
             );
-            let (known, now) = (Arc::clone(known), self.context.clock.now_ms());
+            let known = Arc::clone(known);
+            let now = self.context.clock.now_ms();
             let keep = move || small_file::replace_secret(&path, &Backup::encode_image(&known, now));
             if let Ok(Err(error)) = task::spawn_blocking(keep).await {
                 warn!(%error, "the newer metadata cannot be kept in a file");

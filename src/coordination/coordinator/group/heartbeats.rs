@@ -52,7 +52,8 @@ pub fn sorted_names(mut names: Vec<Name>) -> Vec<Name> {
 pub fn named(image: &ClusterImage, partitions: &Partitions) -> DescribedAssignment {
     let named = partitions.iter().filter_map(|(id, partitions)| {
         let topic = image.topic_by_id(*id)?;
-        let (name, partitions) = (topic.name.as_str().into(), partitions.iter().copied().collect());
+        let name = topic.name.as_str().into();
+        let partitions = partitions.iter().copied().collect();
         Some(DescribedPartitions { id: *id, name, partitions })
     });
     DescribedAssignment { topics: named.collect() }

@@ -68,7 +68,8 @@ impl<S: Shard> OwnedShard<S> {
     pub fn begin(led: OwnedPartition, shared: Arc<Shared<S>>) -> Arc<Self> {
         let OwnedPartition { index, topic, epoch, log } = led;
         let deadline = AtomicI64::new(NEVER);
-        let (has_new_image, state) = (AtomicBool::new(false), Mutex::new(State::Loading(0)));
+        let has_new_image = AtomicBool::new(false);
+        let state = Mutex::new(State::Loading(0));
         let shard = Self { index, topic, epoch, log, shared, deadline, has_new_image, state };
         let shard = Arc::new(shard);
         shard.load(0);
@@ -216,7 +217,8 @@ impl<S: Shard> OwnedShard<S> {
         // Tasks that are done.
         while active.started.try_join_next().is_some() {}
         for task in active.due.drain(..) {
-            let (shard, attempt) = (Arc::clone(self), active.attempt);
+            let shard = Arc::clone(self);
+            let attempt = active.attempt;
             let run = async move {
                 let command = (shard.shared.run_task)(task).await;
                 // The result may need records.
@@ -360,9 +362,12 @@ impl<S: Shard> OwnedShard<S> {
 
     fn log_loaded(&self, took: Duration, replayed: &Replayed) {
         let ms = took.as_millis();
-        let (partition, records, name) = (self.index, replayed.records, self.shared.options.name);
+        let partition = self.index;
+        let records = replayed.records;
+        let name = self.shared.options.name;
         if replayed.unknown + replayed.broken > 0 {
-            let (unknown, broken) = (replayed.unknown, replayed.broken);
+            let unknown = replayed.unknown;
+            let broken = replayed.broken;
             info!(partition, records, ms, unknown, broken, "{name}s loaded; records were skipped");
         } else {
             info!(partition, records, ms, "{name}s loaded");

@@ -37,7 +37,8 @@ const fn producer(id: i64, epoch: i16) -> Producer {
 }
 
 fn partitions(indexes: &[i32]) -> Partitions {
-    let (mut partitions, topic) = (Partitions::default(), Arc::from("t"));
+    let mut partitions = Partitions::default();
+    let topic = Arc::from("t");
     indexes.iter().for_each(|index| partitions.insert(&topic, *index));
     partitions
 }

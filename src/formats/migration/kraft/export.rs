@@ -211,7 +211,8 @@ fn credential(user: &str, mechanism: &str, text: &str) -> Option<UserScramCreden
     let verifier = Verifier::parse(text)?;
     let [salt, stored_key, server_key] = verifier.keys().map(|key| key.to_vec().into());
     let iterations = i32::try_from(verifier.iterations).ok()?;
-    let (name, mechanism) = (user.to_owned(), hash.code());
+    let name = user.to_owned();
+    let mechanism = hash.code();
     Some(UserScramCredential { name, mechanism, salt, stored_key, server_key, iterations })
 }
 

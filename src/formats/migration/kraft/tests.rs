@@ -28,7 +28,8 @@ fn entries(pairs: &[(&str, &str)]) -> ConfigValue {
 
 fn cluster() -> Backup {
     let mut backup = Backup::new(ClusterValue::new("cluster".to_owned(), 1), 9, 1);
-    let (id, name) = (TopicId::new(Uuid::from_u128(1)).unwrap(), TopicName::new("orders").unwrap());
+    let id = TopicId::new(Uuid::from_u128(1)).unwrap();
+    let name = TopicName::new("orders").unwrap();
     let topic = TopicValue {
         name: name.clone(),
         created_ms: 1,
@@ -75,7 +76,8 @@ fn exported_metadata_is_read_back() {
     assert!(read.end.1 > 0);
     let (after, differences) = import(&read.metadata, "cluster", 1, &|_, _, _| Ok(()));
     assert_eq!(differences, []);
-    let (before, after) = (before.image(), after.image());
+    let before = before.image();
+    let after = after.image();
     let topic = after.topic("orders").unwrap();
     assert_eq!(topic.partitions[0].replicas, [BrokerId(1), BrokerId(2)]);
     assert_eq!(topic.partitions[1].leader_epoch, LeaderEpoch(4));
@@ -97,12 +99,13 @@ fn exported_metadata_is_read_back() {
 
 #[test]
 fn changes_and_deletions_are_applied_in_order() {
-    let (kept, removed) =
-        (TopicId::new(Uuid::from_u128(1)).unwrap(), TopicId::new(Uuid::from_u128(2)).unwrap());
+    let kept = TopicId::new(Uuid::from_u128(1)).unwrap();
+    let removed = TopicId::new(Uuid::from_u128(2)).unwrap();
     let mut metadata = KafkaMetadata::default();
     let value = |value: &str| Some(value.to_owned());
     let config = |name: &str, key: &str, value| {
-        let (resource_name, name) = (name.to_owned(), key.to_owned());
+        let resource_name = name.to_owned();
+        let name = key.to_owned();
         MetadataRecord::Config(Config { resource_type: TOPIC, resource_name, name, value })
     };
     let topic = |name: &str, topic_id| MetadataRecord::Topic(Topic { name: name.to_owned(), topic_id });

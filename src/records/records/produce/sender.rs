@@ -42,7 +42,8 @@ impl Sender {
     pub async fn open(mut cluster: Cluster, name: &str, acks: Acks, idempotent: bool) -> Outcome<Self> {
         let topic = find_or_create(&mut cluster, name).await?;
         let producer = if idempotent { Some(producer_id(&mut cluster).await?) } else { None };
-        let (sequences, written) = (BTreeMap::new(), BTreeMap::new());
+        let sequences = BTreeMap::new();
+        let written = BTreeMap::new();
         Ok(Self { cluster, topic, name: name.to_owned(), acks, producer, sequences, written })
     }
 
@@ -66,7 +67,8 @@ impl Sender {
             .into_iter()
             .map(|(partition, batch)| (partition, self.encode(partition, batch)))
             .collect();
-        let (mut refused, mut is_first) = (Ok(()), true);
+        let mut refused = Ok(());
+        let mut is_first = true;
         let sent = retry_with_failover(self.cluster.timeout, async || {
             if !std::mem::take(&mut is_first)
                 && let Ok(topic) = self.cluster.topic(&self.name).await

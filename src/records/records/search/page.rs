@@ -83,7 +83,8 @@ impl<T> Page<T> {
 
     /// Notes a record of a window, in the order of its offsets. Returns its rank, unless it is certain to have no room.
     pub fn rank(&mut self, partition: i32, offset: i64, timestamp: Millis) -> Option<Rank> {
-        let (sign, cursor) = (self.direction as i64, self.cursors.get_mut(&partition)?);
+        let sign = self.direction as i64;
+        let cursor = self.cursors.get_mut(&partition)?;
         cursor.newest = cursor.newest.max(timestamp);
         let time = cursor.passed.max(cursor.newest.saturating_mul(sign));
         cursor.seen = cursor.seen.max(time);

@@ -180,6 +180,7 @@ fn record_sentence(record: &Record<'_>) -> String {
     });
     let headers: String = headers.collect();
     let headers = if headers.is_empty() { headers } else { format!("  headers{headers}") };
-    let (key, value) = (text(&record.key), text(&record.value));
+    let key = text(&record.key);
+    let value = text(&record.value);
     format!("  | {} time {} key {key} value {value}{headers}", record.offset, record.timestamp)
 }

@@ -53,7 +53,8 @@ impl AvroSchema {
         util::max_decode_recursion_depth(4 * DEPTH_MAX);
         names::allow_all();
 
-        let (mut fields, mut parts) = (Vec::new(), 0);
+        let mut fields = Vec::new();
+        let mut parts = 0;
         for (index, (_, text)) in sources.files.iter().enumerate() {
             let mut schema = serde_json::from_str(text)?;
             reduce(&mut schema, sources.purpose, &mut parts)?;

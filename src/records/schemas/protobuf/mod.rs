@@ -128,7 +128,8 @@ impl MessageWriter {
         // Absent fields count too, because each takes time when the message is written.
         self.memory += MESSAGE_BYTES + 8 * descriptor.fields().len();
         while !bytes.is_empty() {
-            let ((number, wire_type), before) = (decode_key(bytes)?, bytes.len());
+            let (number, wire_type) = decode_key(bytes)?;
+            let before = bytes.len();
             let field = descriptor.get_field(number);
             match (wire_type, field.map(|field| field.kind())) {
                 (WireType::EndGroup, _) => break,

@@ -69,7 +69,8 @@ impl MockRegistry {
 }
 
 async fn respond(socket: TcpStream, state: &Mutex<MockState>) {
-    let (mut socket, mut head) = (BufReader::new(socket), String::new());
+    let mut socket = BufReader::new(socket);
+    let mut head = String::new();
     while !head.ends_with("\r\n\r\n") && socket.read_line(&mut head).await.unwrap_or(0) > 0 {}
     let target = head.split(' ').nth(1).unwrap_or_default();
     let paths = [target, target.trim_end_matches("?deleted=true")];

@@ -35,7 +35,8 @@ async fn login_and_path_of_the_url_are_used() {
 
 #[tokio::test]
 async fn login_does_not_follow_a_redirect_to_another_server() {
-    let (first, second) = (MockRegistry::start().await, MockRegistry::start().await);
+    let first = MockRegistry::start().await;
+    let second = MockRegistry::start().await;
     first.set("/schemas/ids/1", &format!("307 Temporary Redirect\r\nlocation: {}/moved", second.url), "");
     second.add("/moved", "JSON", "{}", &[]);
     let decoder = decoder_for(&RegistrySettings { login: Some("ann:x".into()), ..settings(&first.url) });

@@ -31,7 +31,8 @@ impl Admin {
         let mut tried: BTreeMap<usize, (PartitionEpoch, u32)> = BTreeMap::new();
         loop {
             let image = self.cx.image();
-            let (mut sent, mut changes) = (Vec::new(), Vec::new());
+            let mut sent = Vec::new();
+            let mut changes = Vec::new();
             for (index, request) in requests.iter().enumerate() {
                 let Entry::Vacant(outcome) = done.entry(index) else { continue };
                 match decide(&image, request) {

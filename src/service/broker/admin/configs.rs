@@ -116,7 +116,8 @@ impl Admin {
     ) -> Result<(), ApiError> {
         let image = self.image_to_decide_by(&entity, &change).await;
         check_entity(&image, &entity)?;
-        let (config, me) = (Arc::clone(&self.cx.config), self.cx.id());
+        let config = Arc::clone(&self.cx.config);
+        let me = self.cx.id();
         let current = entries(&image, &entity);
         let altered =
             change.apply(&config, &image, me, &entity, current).map_err(|error| invalid(&entity, error))?;

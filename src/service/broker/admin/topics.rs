@@ -313,12 +313,14 @@ impl Admin {
         let steps = planned.iter().filter_map(|(id, step)| Some((*id, (*step.as_ref().ok()?)?)));
         let mut written = self.cx.metadata.advance_deletions(steps.collect()).await;
         let complete = planned.into_iter().map(|(id, step)| {
-            let (written, topic) = (written.remove(&id), image.topics.get(&id));
+            let written = written.remove(&id);
+            let topic = image.topics.get(&id);
             async move {
                 let (Some(step), Some(written), Some(topic)) = (step?, written, topic) else {
                     return self.delete_strays(id, request).await;
                 };
-                let (revision, what) = (written?, format!("deleted topic {}", topic.name));
+                let revision = written?;
+                let what = format!("deleted topic {}", topic.name);
                 match step {
                     DeletionStep::EndUndo => self.cx.audit(&request.who, what + " permanently", revision),
                     _ => self.audit_topic(&request.who, request.are_many, &what, revision),

@@ -269,7 +269,8 @@ mod tests {
 
     #[test]
     fn settle_time_restarts_when_number_of_brokers_changes() {
-        let (mut brokers, at) = (BrokerCount::default(), Duration::from_secs);
+        let mut brokers = BrokerCount::default();
+        let at = Duration::from_secs;
         brokers.observe(1, at(10));
         brokers.observe(1, at(12));
         assert_eq!(brokers.since, at(10));

@@ -41,7 +41,8 @@ impl Selection {
         if locations != *self.locations {
             *self = Self::with(self.condition, locations);
         }
-        let (condition, locations) = (self.condition, &self.locations);
+        let condition = self.condition;
+        let locations = &self.locations;
         let topics = self.topics.of(image);
         let all = topics
             .flat_map(|topic| (0..).zip(&topic.partitions).map(|(index, state)| (&**topic, index, &**state)));

@@ -39,7 +39,8 @@ const INACTIVE_RETRY: Duration = Duration::from_secs(1);
 pub async fn run(cx: Arc<BrokerContext>, stop: CancellationToken) {
     let mut images = ImageUpdates::new(&cx, stop);
     let mut unsettled = SelectedTopics::new(|_, topic| plan::is_unsettled(topic));
-    let (mut balance_at, mut pause) = (None, None);
+    let mut balance_at = None;
+    let mut pause = None;
     while let Some(image) = images.next(pause).await {
         pause = round(&cx, &image, &mut unsettled, &mut balance_at).await;
         images.rest(PACE).await;
@@ -63,7 +64,8 @@ async fn round(
         return elected.then_some(INACTIVE_RETRY);
     };
     let keys = &cx.broker_config().replication;
-    let (interval, now) = (keys.leader_imbalance_check_interval, cx.clock.elapsed());
+    let interval = keys.leader_imbalance_check_interval;
+    let now = cx.clock.elapsed();
     let due = balance_at.get_or_insert(now.saturating_add(interval));
     let balance = keys.auto_leader_rebalance && now >= *due;
     if balance {

@@ -139,7 +139,8 @@ mod tests {
 
     #[test]
     fn broker_is_gone_only_after_one_long_absence() {
-        let (mut absences, limit) = (OfflineSince::default(), Some(Duration::from_secs(10)));
+        let mut absences = OfflineSince::default();
+        let limit = Some(Duration::from_secs(10));
         let mut gone_at = |second, offline: &[i32], limit| {
             absences.observe(offline.iter().copied().map(BrokerId), Duration::from_secs(second), limit);
             absences.gone.iter().map(|id| id.get()).collect::<Vec<_>>()

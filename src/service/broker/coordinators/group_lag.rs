@@ -85,8 +85,10 @@ impl Coordinators {
         });
         self.share.inspect(|shard| {
             numbers.add(shard.progress().filter_map(|(key, progress)| {
-                let (group, topic) = (key.group.clone(), image.topic_by_id(key.topic)?.name.as_str().into());
-                let (offset, progress) = (progress.start(), Some(progress.clone()));
+                let group = key.group.clone();
+                let topic = image.topic_by_id(key.topic)?.name.as_str().into();
+                let offset = progress.start();
+                let progress = Some(progress.clone());
                 Some(Committed { group, topic, partition: key.index, offset, progress, range: None })
             }));
         });

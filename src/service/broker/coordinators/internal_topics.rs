@@ -50,7 +50,8 @@ impl Coordinators {
             let name = coordinator.options().topic.name;
             let running = topics.remove(name).filter(|creation| creation.peek().is_none());
             let creation = running.unwrap_or_else(|| {
-                let (here, coordinator) = (Arc::clone(self), Arc::clone(coordinator));
+                let here = Arc::clone(self);
+                let coordinator = Arc::clone(coordinator);
                 async move { here.create_internal_topic(coordinator.as_ref()).await }.boxed().shared()
             });
             topics.insert(name, creation.clone());
@@ -244,7 +245,8 @@ mod tests {
             target.sort_unstable();
             found.push((reassign.partition, kept.get(), target));
         }
-        let (first, last) = (&found[0], &found[1]);
+        let first = &found[0];
+        let last = &found[1];
         assert_eq!(found.len(), 2, "complete partitions and those in reassignment are unchanged: {found:?}");
         assert_eq!(*first, (0, 2, ids(&[1, 2, 3])));
         assert_eq!((last.0, last.1, last.2.len()), (3, 4, 3));

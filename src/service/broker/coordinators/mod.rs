@@ -55,7 +55,8 @@ impl Coordinators {
         write_markers: RunTask<TransactionShard>,
     ) -> Arc<Self> {
         let BrokerConfig { groups, transactions, .. } = cx.broker_config();
-        let (image, clock) = (|| cx.image(), || cx.clock.clone());
+        let image = || cx.image();
+        let clock = || cx.clock.clone();
         let group = GroupCoordinator::new(groups.into(), groups.clone(), image(), clock(), change_states);
         let transaction = TransactionCoordinator::new(
             transactions.into(),

@@ -38,7 +38,8 @@ pub async fn wait_until_safe_to_stop(elections: &Elections) {
 
 async fn wait(elections: &Elections, limit: Duration) {
     let cx = &elections.cx;
-    let (mut order, begun) = (StopOrder::new(cx.id(), &cx.image()), cx.clock.elapsed());
+    let mut order = StopOrder::new(cx.id(), &cx.image());
+    let begun = cx.clock.elapsed();
     let mut was_needed = false;
     loop {
         let needed = match order.next(&cx.image(), cx.clock.elapsed().saturating_sub(begun)) {
@@ -96,7 +97,8 @@ fn needed_by(cx: &BrokerContext, image: &ClusterImage) -> Option<(usize, String)
         members::needs(image, state, cx.id(), cx.election_rules(image, topic).min_insync_replicas)
     });
     let (topic, index, state) = needing.next()?;
-    let (first, count) = (TopicPartition::new(topic.name.clone(), index), 1 + needing.count());
+    let first = TopicPartition::new(topic.name.clone(), index);
+    let count = 1 + needing.count();
     let staying: Vec<_> = members::staying(image, state).collect();
     let missing = state.replicas.iter().filter(|id| !staying.contains(id)).map(ToString::to_string);
     let why = format!(

@@ -37,7 +37,8 @@ const REDIRECTED_WITHIN: Duration = Duration::from_millis(300);
 /// Copies `ketcd.draining` into the flag of the registration, and hands leaderships over while it is set, until `stop`.
 pub async fn run(elections: Arc<Elections>, stop: CancellationToken) {
     let mut images = ImageUpdates::new(&elections.cx, stop);
-    let (mut busy, mut led) = (false, led_by(elections.cx.id()));
+    let mut busy = false;
+    let mut led = led_by(elections.cx.id());
     while let Some(image) = images.next(busy.then_some(RETRY)).await {
         busy = follow_configuration(&elections, &image, &mut led).await;
         if busy {
@@ -143,7 +144,8 @@ async fn leave_in_order(elections: &Elections, progress: &AtomicUsize) -> Result
     // Set both flags first, in one change: no broker hands leaderships to this broker, all other leaders remove it from their ISRs, and no
     // new leader adds it again (KIP-841).
     elections.cx.metadata.set_flags(true, true).await?;
-    let (mut handed_over, mut led) = (0, led_by(elections.cx.id()));
+    let mut handed_over = 0;
+    let mut led = led_by(elections.cx.id());
     loop {
         let changes = hand_overs(&elections.cx, &elections.cx.image(), &mut led, true);
         if changes.is_empty() {
@@ -172,7 +174,8 @@ async fn until_left(cx: &BrokerContext) -> Result<(), MetadataError> {
     if idle.len() <= IDLE_AWAITED_MAX {
         awaited.extend(idle);
     }
-    let (mut images, me) = (cx.metadata.images(), cx.replica_entry());
+    let mut images = cx.metadata.images();
+    let me = cx.replica_entry();
     let left = images.wait_for(|image| {
         awaited.retain(|one| {
             let state =
@@ -199,7 +202,8 @@ fn hand_overs(
     led: &mut SelectedTopics,
     stops: bool,
 ) -> Vec<PartitionChange> {
-    let (mut changes, me) = (Vec::new(), cx.replica_entry());
+    let mut changes = Vec::new();
+    let me = cx.replica_entry();
     let why = format!("broker {} is {}", me.id, if stops { "stopping" } else { "draining" });
     for topic in led.of(image) {
         let mut min_insync_replicas = None;
@@ -286,7 +290,8 @@ mod tests {
 
     #[tokio::test]
     async fn limit_counts_from_the_last_progress() {
-        let (limit, progress) = (Duration::from_millis(1), AtomicUsize::new(0));
+        let limit = Duration::from_millis(1);
+        let progress = AtomicUsize::new(0);
         // Nothing wakes it: it continues only when a limit has passed.
         let works = std::future::poll_fn(|_| {
             let is_done = progress.fetch_add(1, Ordering::AcqRel) >= LIMITS_MAX;

@@ -94,7 +94,8 @@ impl LeaderlessPartitions {
         now: Duration,
     ) {
         for (index, state) in (0..).zip(&topic.partitions) {
-            let (id, epoch) = ((topic.id, index), state.leader_epoch);
+            let id = (topic.id, index);
+            let epoch = state.leader_epoch;
             let before = before.and_then(|before| before.partition(index));
             if before.is_some_and(|before| Arc::ptr_eq(before, state)) {
                 continue;
@@ -287,7 +288,8 @@ mod tests {
         }
 
         fn ballots(&mut self, at: u64) -> Vec<Ballot> {
-            let (unclean, not_ready) = (self.unclean, self.not_ready.clone());
+            let unclean = self.unclean;
+            let not_ready = self.not_ready.clone();
             let rules = |_: &ClusterImage, _: &TopicImage| ElectionRules { min_insync_replicas: 1, unclean };
             self.leaderless.ballots(ms(at), rules, |_, index| !not_ready.contains(&index))
         }

@@ -102,7 +102,8 @@ const fn won_by(reason: ElectionReason) -> ElectionLabel {
 pub async fn run(elections: Arc<Elections>, stop: CancellationToken) {
     let mut images = ImageUpdates::new(&elections.cx, stop);
     let mut leaderless = LeaderlessPartitions::default();
-    let (mut pause, mut campaigns) = (None, None);
+    let mut pause = None;
+    let mut campaigns = None;
     while let Some(image) = images.next(pause).await {
         leaderless.observe(&image, elections.cx.replica_entry(), elections.cx.clock.elapsed());
         campaigns = campaigns.or_else(|| elections.campaign.try_lock().ok());

@@ -59,7 +59,8 @@ pub async fn run(cx: Arc<BrokerContext>, directory: PathBuf, stop: CancellationT
         let is_due = image.events_revision != written || (is_whole && copies.has_changes);
         if is_due && !is_deleted {
             let topics = u32::try_from(image.topics.len()).unwrap_or(u32::MAX);
-            let (revision, now) = (image.events_revision, cx.clock.now_ms());
+            let revision = image.events_revision;
+            let now = cx.clock.now_ms();
             let write = task::spawn_blocking(move || {
                 let result =
                     if is_whole { copies.write_whole(&image, now) } else { copies.write(&image, now) };

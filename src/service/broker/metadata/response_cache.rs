@@ -58,7 +58,9 @@ mod tests {
 
     #[test]
     fn response_is_encoded_once_for_an_image_and_a_version() {
-        let (listings, first, second) = (MetadataResponseCache::default(), Arc::default(), Arc::default());
+        let listings = MetadataResponseCache::default();
+        let first = Arc::default();
+        let second = Arc::default();
         let is_encoded = |image: &Arc<ClusterImage>, version| {
             let key =
                 ResponseKey { version, listener: "A".into(), operations: (false, false), died: Vec::new() };

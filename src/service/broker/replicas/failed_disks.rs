@@ -67,7 +67,8 @@ fn report(directories: &[Uuid]) {
 
 /// Takes failing replicas offline, and working ones back online. Returns whether any replica fails.
 fn check_replicas(cx: &BrokerContext) -> bool {
-    let (image, me) = (cx.image(), cx.replica_entry());
+    let image = cx.image();
+    let me = cx.replica_entry();
     let mut any_fails = false;
     for held in cx.partitions.topics() {
         let Some(topic) = image.topic_by_id(held.id) else { continue };
@@ -95,7 +96,8 @@ fn check_replicas(cx: &BrokerContext) -> bool {
 /// Repeats the operation that failed on a log. The next check sees the result.
 fn try_again(partition: &Arc<Partition>) {
     let is_replaceable = matches!(partition.offline_state(), Some((_, Stage::Replaceable)));
-    let (works, partition) = (partition.log().try_again(is_replaceable), Arc::clone(partition));
+    let works = partition.log().try_again(is_replaceable);
+    let partition = Arc::clone(partition);
     task::spawn(async move {
         // The partition's role may have waited for the log.
         if works.await
@@ -134,7 +136,8 @@ fn should_go_offline(
         }
         LogHealth::NotOpened | LogHealth::Offline => {
             let rules = cx.election_rules(image, topic);
-            let (reason, last_role) = (reason_for(health), partition.role().epoch());
+            let reason = reason_for(health);
+            let last_role = partition.role().epoch();
             let decision = offline::decide(image.at(topic.id, index), me, reason, last_role, rules);
             decision != Decision::Reached(Stage::LastCopy)
         }

@@ -187,7 +187,8 @@ fn report_hand_overs(taken: &[SentChange], outcomes: &[PartitionOutcome]) {
 /// Returns whether replicas leave the ISR by `change`, and whether replicas join it, for the metrics.
 fn moves(image: &ClusterImage, change: &PartitionChange) -> (bool, bool) {
     let state = image.partition(change.topic, change.partition);
-    let (old, new) = (state.map_or(&[][..], |state| &state.isr), &change.value.value.isr);
+    let old = state.map_or(&[][..], |state| &state.isr);
+    let new = &change.value.value.isr;
     let lacks = |all: &[ReplicaEntry], entry: &ReplicaEntry| all.iter().all(|other| other.id != entry.id);
     (old.iter().any(|entry| lacks(new, entry)), new.iter().any(|entry| lacks(old, entry)))
 }

@@ -55,7 +55,8 @@ pub(in crate::broker) fn repair(
 ) {
     for partition in partitions.iter().filter(|partition| partition.offline_state().is_some()) {
         let Some(stage) = partition.take_repair() else { continue };
-        let (replicas, partition) = (Arc::clone(replicas), Arc::clone(partition));
+        let replicas = Arc::clone(replicas);
+        let partition = Arc::clone(partition);
         task::spawn_tracked(tasks, async move {
             // Followers of a replicated partition compare the epochs of the remaining records. A single replica skips offsets, so that none
             // is used twice.
@@ -99,7 +100,8 @@ async fn largest_committed(replicas: &Replicas, replica: &Partition) -> Offset {
     let partition = replica.name();
     // Wait for the roles of the current image, so that the partitions of the offsets topic are known.
     let _ = replicas.cx.wait_until_applied(replicas.cx.image().revision, GROUPS_TIMEOUT).await;
-    let (topic, index) = (partition.topic.as_str(), partition.partition);
+    let topic = partition.topic.as_str();
+    let index = partition.partition;
     if topic == OFFSETS_TOPIC {
         return Offset::default();
     }
@@ -110,7 +112,8 @@ async fn largest_committed(replicas: &Replicas, replica: &Partition) -> Offset {
         }
     };
     let mut is_complete = tokio::time::timeout(GROUPS_TIMEOUT, loaded).await.is_ok();
-    let (mut largest, mut share_groups) = (0, Vec::new());
+    let mut largest = 0;
+    let mut share_groups = Vec::new();
     let image = replicas.cx.image();
     coordinator.inspect(|shard| {
         let all = shard.offsets().iter(&image);

@@ -112,7 +112,8 @@ impl ReplicaRemover {
         before: &ClusterImage,
         changed: &BTreeSet<TopicId>,
     ) -> Vec<Work> {
-        let (mut work, mut names) = (Vec::new(), Vec::new());
+        let mut work = Vec::new();
+        let mut names = Vec::new();
         let mut unopened: BTreeMap<Option<TopicId>, Vec<TopicPartition>> = BTreeMap::new();
         for (name, id) in self.cx.log_dirs.unopened() {
             unopened.entry(id).or_default().push(name);
@@ -151,7 +152,8 @@ impl ReplicaRemover {
         topic: &TopicImage,
         unopened: Vec<TopicPartition>,
     ) -> Vec<Deleted> {
-        let (dirs, is_kept) = (Arc::clone(&self.cx.log_dirs), image.undo(topic.id).is_some());
+        let dirs = Arc::clone(&self.cx.log_dirs);
+        let is_kept = image.undo(topic.id).is_some();
         let mut logs = Vec::new();
         let held = self.cx.partitions.topic_by_id(topic.id);
         let held = held.iter().flat_map(|held| held.partitions().cloned());

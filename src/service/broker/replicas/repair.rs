@@ -33,7 +33,8 @@ pub async fn run(cx: Arc<BrokerContext>, stop: CancellationToken) {
             let Some(partition) = cx.partitions.partition(name.topic.as_str(), name.partition) else {
                 continue;
             };
-            let (topic, index) = (partition.topic_id(), partition.name().partition);
+            let topic = partition.topic_id();
+            let index = partition.name().partition;
             let is_possible =
                 cx.is_etcd_reachable() && offline::has_other_in_sync(cx.image().at(topic, index), cx.id());
             if is_possible && under_way.insert(damaged.partition.clone()) {

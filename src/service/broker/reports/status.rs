@@ -58,7 +58,8 @@ impl Reports {
 pub async fn run(reports: Arc<Reports>, stop: CancellationToken) {
     let clock = &reports.cx.clock;
     loop {
-        let (begun, before) = (clock.elapsed(), FLOWS.map(total));
+        let begun = clock.elapsed();
+        let before = FLOWS.map(total);
         if stop.run_until_cancelled(tokio::time::sleep(until_next(clock.now_ms()))).await.is_none() {
             return;
         }

@@ -68,7 +68,8 @@ impl ShareGroups {
         key: &ShareKey,
         request: Q,
     ) -> Option<Q::Response> {
-        let (id, (sender, response)) = ((channel, Q::Request::KEY, key.group.clone()), oneshot::channel());
+        let id = (channel, Q::Request::KEY, key.group.clone());
+        let (sender, response) = oneshot::channel();
         let share_groups = self.me.upgrade()?;
         let start = |id: &QueueId| -> Box<dyn Any + Send> {
             task::spawn_on(&self.runtime, share_groups.send_queue::<Q>(id.clone()));
@@ -85,7 +86,8 @@ impl ShareGroups {
     }
 
     async fn send_queue<Q: PartitionRequest>(self: Arc<Self>, id: QueueId) {
-        let ((channel, _, group), channels) = (&id, &self.channels);
+        let (channel, _, group) = &id;
+        let channels = &self.channels;
         let new = || Arc::new(Semaphore::new(REQUESTS_MAX));
         let requests = Arc::clone(channels.requests.lock().entry(*channel).or_insert_with(new));
         let timeout = self.cx.broker_config().groups.share.write_timeout;

@@ -40,7 +40,8 @@ const ENABLES_TOPIC: &str = "errors.deadletterqueue.group.enable";
 impl ShareGroups {
     /// Writes the first dead letters of a share partition. Returns the pause before the next attempt, if that has failed.
     pub(super) async fn write_dead_letters(&self, source: &LeaderPartition) -> Option<Duration> {
-        let (slot, image) = (&source.slot, self.cx.image());
+        let slot = &source.slot;
+        let image = self.cx.image();
         let rules = self.delivery_rules(&slot.key.group);
         let mut letters: Vec<_> =
             source.loaded.inspect(|core| core.dead_letters(&rules).take(LETTERS_MAX).collect());
@@ -179,7 +180,8 @@ impl ShareGroups {
 
 /// Reads batches from the offset `from` on. Also returns the offset below which the log has no other records.
 async fn read(source: &LeaderPartition, from: i64) -> Result<(Vec<Bytes>, i64), ApiError> {
-    let (log, start) = (source.partition.log(), source.partition.start_or_zero());
+    let log = source.partition.log();
+    let start = source.partition.start_or_zero();
     let Some(from) = Offset::new(from).filter(|from| *from >= start) else {
         return Ok((Vec::new(), start.get()));
     };

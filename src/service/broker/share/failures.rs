@@ -54,11 +54,13 @@ impl Failures {
 
 impl ShareGroups {
     pub(in crate::broker) fn share_problems(&self) -> impl Iterator<Item = Problem> {
-        let (slots, now) = (self.sessions.slots(), self.cx.clock.elapsed());
+        let slots = self.sessions.slots();
+        let now = self.cx.clock.elapsed();
         let problem = |kind, of: fn(&Slot) -> &Failures, what: &str, repair: &str| {
             let mut failing = slots.iter().filter_map(|slot| Some((&slot.key, of(slot).lasting_cause(now)?)));
             let (key, cause) = failing.next()?;
-            let (count, first) = (failing.count() + 1, self.share_partition_name(key));
+            let count = failing.count() + 1;
+            let first = self.share_partition_name(key);
             let text = format!("{count} share partitions {what}; the first is {first} ({cause}): {repair}");
             Some(Problem::new(kind, count, text))
         };
@@ -79,7 +81,8 @@ impl ShareGroups {
 
     fn lost_share_states(&self) -> Option<Problem> {
         let lost = self.lost.lock();
-        let (count, first) = (lost.len(), self.share_partition_name(lost.first()?));
+        let count = lost.len();
+        let first = self.share_partition_name(lost.first()?);
         let text = format!(
             "{count} share partitions deliver nothing, because {STATE_TOPIC} has lost their state; the first is {first}: stop the \
              group's members, and run ketcd group seek GROUP --topic TOPIC --partition N --to-earliest, or with another position"

@@ -70,7 +70,8 @@ impl Fetch<'_> {
 
     /// The source of a partition, if it is ready. The session watches it from now on.
     fn source(&self, held: &CachedPartition) -> Result<Option<LeaderPartition>, FetchError> {
-        let (watch, key) = (&self.session.watch, held.watch_key());
+        let watch = &self.session.watch;
+        let key = held.watch_key();
         held.slot.watches.add(watch, &key);
         let source = self.share_groups.readable_source(self.asked, held)?;
         Ok(source
@@ -102,7 +103,9 @@ impl Fetch<'_> {
     }
 
     async fn acquire(&self, steps: &mut PendingWrites<'_>) -> Found {
-        let (request, watch, mut found) = (self.asked.request, &self.session.watch, Found::default());
+        let request = self.asked.request;
+        let watch = &self.session.watch;
+        let mut found = Found::default();
         let completes_batches = request.acquire_mode != RECORD_LIMIT;
         let acquisition =
             Acquisition::new(request.max_records.into(), completes_batches, request.batch_size.into());
@@ -120,7 +123,8 @@ impl Fetch<'_> {
                     continue;
                 }
             };
-            let (next, is_complete) = (taking.of_next_partition(), taking.is_complete());
+            let next = taking.of_next_partition();
+            let is_complete = taking.is_complete();
             if taking.size_bytes > 0 {
                 watch.mark(&held.watch_key());
                 found.records.push((held, source, taking));

@@ -31,7 +31,8 @@ pub async fn run(share_groups: Arc<ShareGroups>, stop: CancellationToken) {
     let rounds = async {
         loop {
             tokio::time::sleep(INTERVAL).await;
-            let (image, mut keys) = (share_groups.cx.image(), Vec::new());
+            let image = share_groups.cx.image();
+            let mut keys = Vec::new();
             if image.has_share_groups() {
                 share_groups.coordinators.share.inspect(|shard| keys.extend(shard.to_load(&image).cloned()));
             }
@@ -44,7 +45,8 @@ pub async fn run(share_groups: Arc<ShareGroups>, stop: CancellationToken) {
 impl ShareGroups {
     /// Asks the leaders once to load these share partitions, and waits for a short time.
     pub(super) async fn load_at_leaders(&self, keys: Vec<ShareKey>) {
-        let (image, mut requests) = (self.cx.image(), BTreeMap::<_, Vec<_>>::new());
+        let image = self.cx.image();
+        let mut requests = BTreeMap::<_, Vec<_>>::new();
         for ShareKey { group, topic, index } in keys {
             let state = image.partition(topic, index);
             if let Some(leader) = state.and_then(|state| election::leader_now(&image, state)) {
@@ -64,7 +66,8 @@ impl ShareGroups {
         let member = Name::from(format!("broker-{}", self.cx.id()));
         if leader == self.cx.id() {
             let limits = Some(Limits { max_wait: Duration::ZERO, max_bytes: 0 });
-            let (request, connection) = (&request, &ShareConnection::default());
+            let request = &request;
+            let connection = &ShareConnection::default();
             let asked = ShareRequest { id: (group, member), request, limits, permissions: None, connection };
             let _ = self.share(asked).await;
         } else {

@@ -95,8 +95,10 @@ impl Loaded {
     /// The present version, and the request that stores it.
     pub fn to_write(&self, index: i32) -> (u64, WriteState) {
         let core = self.core.lock();
-        let (start_offset, batches) = (core.progress().start(), core.progress().batches());
-        let (state_epoch, leader_epoch) = (self.state_epoch, self.leader_epoch.get());
+        let start_offset = core.progress().start();
+        let batches = core.progress().batches();
+        let state_epoch = self.state_epoch;
+        let leader_epoch = self.leader_epoch.get();
         (core.version(), WriteState { index, state_epoch, leader_epoch, start_offset, batches, finished: -1 })
     }
 }
@@ -173,13 +175,16 @@ impl ShareGroups {
         take: impl FnOnce(&mut SharePartition, &Step) -> T,
     ) -> (T, Option<u64>) {
         let next = |core: &SharePartition| core.next_to_read(step, &Acquisition::ANY_RECORD);
-        let (loaded, mut core) = (&source.loaded, source.loaded.core.lock());
-        let (before, next_before) = (core.version(), next(&core));
+        let loaded = &source.loaded;
+        let mut core = source.loaded.core.lock();
+        let before = core.version();
+        let next_before = next(&core);
         let may_expire = loaded.expiry_ms.load(SeqCst) <= step.now_ms;
         if may_expire {
             events::SHARE_RECORDS_EXPIRED.add(core.expire(step) as f64);
         }
-        let (taken, version) = (take(&mut core, step), Some(core.version()).filter(|now| *now != before));
+        let taken = take(&mut core, step);
+        let version = Some(core.version()).filter(|now| *now != before);
         let is_sooner = core.next_expiry_ms().is_some_and(|at| at < loaded.expiry_ms.fetch_min(at, SeqCst));
         let wakes = (may_expire || version.is_some()) && next(&core) != next_before;
         let given_up = core.take_discarded();

@@ -18,7 +18,8 @@ const INTERVAL: Duration = Duration::from_secs(3);
 /// Checks the groups that this broker coordinates when they or the leaders of the states have changed, and until nothing is missing.
 pub async fn run(share_groups: Arc<ShareGroups>, stop: CancellationToken) {
     let rounds = async {
-        let (mut complete, mut suspected) = (None, Vec::new());
+        let mut complete = None;
+        let mut suspected = Vec::new();
         loop {
             tokio::time::sleep(INTERVAL).await;
             let image = share_groups.cx.image();
@@ -41,7 +42,8 @@ pub async fn run(share_groups: Arc<ShareGroups>, stop: CancellationToken) {
 impl ShareGroups {
     /// The partitions that are known to have no state, in order; and whether all are known to have one.
     async fn without_state(&self, groups: &BTreeMap<Name, Partitions>) -> (Vec<ShareKey>, bool) {
-        let (mut missing, mut is_complete) = (Vec::new(), true);
+        let mut missing = Vec::new();
+        let mut is_complete = true;
         for (group, partitions) in groups {
             let all =
                 partitions.iter().flat_map(|(topic, indexes)| indexes.iter().map(|index| (*topic, *index)));

@@ -70,7 +70,8 @@ impl AcquireRequest {
         aborted: &[AbortedTransaction],
     ) -> Result<Option<i64>, ErrorCode> {
         // Neighbours are sent as one piece.
-        let (mut at, mut piece) = (0, 0..0);
+        let mut at = 0;
+        let mut piece = 0..0;
         for batch in batch::split(chunk) {
             let (header, _) = batch.map_err(|_| ErrorCode::CorruptMessage)?;
             if !self.has_room_for(&header) {

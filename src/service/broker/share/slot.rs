@@ -100,7 +100,8 @@ impl Slot {
 impl ShareGroups {
     /// The partition, if this broker leads it, and its share partition. `None` until that is loaded, which this call starts.
     pub(super) fn share_source(&self, held: &CachedPartition) -> Result<Option<LeaderPartition>, FetchError> {
-        let (slot, partition) = (&held.slot, find(&self.cx, &held.watch_key())?);
+        let slot = &held.slot;
+        let partition = find(&self.cx, &held.watch_key())?;
         let checked_at = *slot.checked_at.lock();
         let loaded = slot.usable(partition.check_leader(None)?).filter(|_| checked_at > held.since);
         self.load_if_due(slot, &partition, loaded.is_none());
@@ -137,7 +138,8 @@ impl ShareGroups {
     /// Returns the pause before the next attempt.
     fn note_not_loaded(&self, slot: &Slot, ApiError { code, message }: ApiError) -> Duration {
         // Clients can ask for any partition: that must neither flood the log (rule X13) nor fail health.
-        let (now, has_none) = (self.cx.clock.elapsed(), code == ErrorCode::InvalidRequest);
+        let now = self.cx.clock.elapsed();
+        let has_none = code == ErrorCode::InvalidRequest;
         if (has_none || slot.state_failures.are_any())
             && let Some(kept_back) = self.lines.admit("not loaded", now)
         {
@@ -154,7 +156,8 @@ impl ShareGroups {
     /// Loads the share partition, unless the one in memory is current.
     async fn load(&self, slot: &Arc<Slot>, partition: &Arc<Partition>) -> Result<(), ApiError> {
         partition.ready_before(tokio::time::Instant::now() + Acks::ROLE_TIMEOUT_MAX).await?;
-        let (epoch, index) = (partition.check_leader(None)?, slot.key.index);
+        let epoch = partition.check_leader(None)?;
+        let index = slot.key.index;
         let stored = self.ask_about(slot, SummarizeState { index, leader_epoch: 0 }).await?;
         if let Some(loaded) = slot.usable(epoch)
             && (stored.state_epoch, stored.leader_epoch) == (loaded.state_epoch, epoch.get())
@@ -199,7 +202,8 @@ impl ShareGroups {
         epoch: LeaderEpoch,
         stored: &StateSummary,
     ) -> Result<i64, ApiError> {
-        let (log, has_gone_back) = (partition.log(), stored.leader_epoch > epoch.get());
+        let log = partition.log();
+        let has_gone_back = stored.leader_epoch > epoch.get();
         let delivered_in = if has_gone_back { epoch.get() - 1 } else { stored.leader_epoch };
         let epoch_end =
             partition.end_offset_for_epoch(LeaderEpoch(delivered_in)).filter(|_| stored.leader_epoch >= 0);
@@ -213,7 +217,8 @@ impl ShareGroups {
             }
         }
         if stored.start_offset > end {
-            let (partition, from) = (self.share_partition_name(&slot.key), stored.start_offset);
+            let partition = self.share_partition_name(&slot.key);
+            let from = stored.start_offset;
             warn!(
                 partition,
                 from,

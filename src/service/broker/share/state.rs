@@ -78,7 +78,8 @@ impl ShareGroups {
 
     /// As [`ShareGroups::ask_once`], and again while no coordinator responds.
     async fn ask_with_retries<Q: StateRequest>(&self, key: &ShareKey, request: Q) -> Q::Response {
-        let (deadline, mut pause) = (tokio::time::Instant::now() + RESPONSE_TIMEOUT, PAUSE);
+        let deadline = tokio::time::Instant::now() + RESPONSE_TIMEOUT;
+        let mut pause = PAUSE;
         loop {
             let response = self.ask_once(key, request.clone(), pause > PAUSE).await;
             let is_over = tokio::time::Instant::now() >= deadline || self.cx.stopping.is_cancelled();

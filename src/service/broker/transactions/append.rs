@@ -62,10 +62,12 @@ impl Transactions {
                 return partition.append_as_leader(batch, acks, options).map(|done| Ok(done?));
             }
         }
-        let (transactions, here) = (Arc::clone(self), Arc::clone(partition));
+        let transactions = Arc::clone(self);
+        let here = Arc::clone(partition);
         let confirm = move || {
-            let (transactions, partition, from) =
-                (Arc::clone(&transactions), Arc::clone(&here), from.clone());
+            let transactions = Arc::clone(&transactions);
+            let partition = Arc::clone(&here);
+            let from = from.clone();
             async move { transactions.confirmed(&partition, &from, options).await }.boxed()
         };
         partition.append_in_order(batch, acks, confirm).map(|appended| match appended {
@@ -93,7 +95,8 @@ impl Transactions {
             partition.check_leader(None)?;
             let mut partitions = Partitions::default();
             partitions.insert(&partition.name().topic.as_str().into(), partition.name().partition);
-            let (id, producer) = (from.id.clone(), from.producer);
+            let id = from.id.clone();
+            let producer = from.producer;
             let add = AddToTransaction { id, producer, partitions, verify_only: !from.adds_partitions };
             self.add_to_transaction(add).await.map_err(TransactionalAppendError::NotConfirmed)?;
         }

@@ -65,7 +65,8 @@ impl RequestContext {
     pub fn log_denied(&self, api: &str, permissions: &Permissions) {
         let Some(Denied { operation, kind, name }) = permissions.denied() else { return };
         let Some(kept_back) = self.may_log() else { return };
-        let (who, name) = (self.who(), shortened(name, LOGGED_CHARS_MAX));
+        let who = self.who();
+        let name = shortened(name, LOGGED_CHARS_MAX);
         info!(who, api, %operation, resource = %kind, name = name.as_ref(), kept_back, "a request was denied");
     }
 

@@ -72,7 +72,8 @@ impl RequestContext {
 
 /// Runs `work`, and measures how long it runs between its waits.
 async fn thread_time_of<T>(work: impl Future<Output = T>, clock: &Clock) -> (T, Duration) {
-    let (mut work, mut time) = (pin!(work), Duration::ZERO);
+    let mut work = pin!(work);
+    let mut time = Duration::ZERO;
     let output = poll_fn(|task| {
         let begun = clock.elapsed();
         let step = work.as_mut().poll(task);
@@ -129,7 +130,8 @@ mod tests {
 
     #[tokio::test]
     async fn waits_do_not_count_as_thread_time() {
-        let (clock, millis) = (Clock::manual(0), Duration::from_millis);
+        let clock = Clock::manual(0);
+        let millis = Duration::from_millis;
         let (response, answered) = tokio::sync::oneshot::channel();
         let work = async {
             clock.advance(millis(3));

@@ -34,7 +34,8 @@ impl BrokerService {
 
     fn dispatch(&self, connection: &Arc<Connection>, frame: &Bytes) -> Result<Reply, CloseReason> {
         let context = |version, correlation_id, client_id| {
-            let (broker, connection) = (Arc::clone(&self.broker), Arc::clone(connection));
+            let broker = Arc::clone(&self.broker);
+            let connection = Arc::clone(connection);
             RequestContext { broker, connection, version, correlation_id, client_id }
         };
         if connection.login.has_bare_tokens() {

@@ -101,7 +101,8 @@ pub fn unknown(name: &str) -> ErrorCode {
 
 /// Returns what a request names more than once. Kafka refuses these items, because a response has only one outcome for each.
 pub fn repeated<T: Ord>(all: impl IntoIterator<Item = T>) -> BTreeSet<T> {
-    let (mut seen, mut repeated) = (BTreeSet::new(), BTreeSet::new());
+    let mut seen = BTreeSet::new();
+    let mut repeated = BTreeSet::new();
     for one in all {
         if let Some(first) = seen.replace(one) {
             repeated.insert(first);

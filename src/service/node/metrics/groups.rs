@@ -27,7 +27,8 @@ pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
 fn report_coordinator(scrape: &mut Scrape<'_>, prefix: &str, coordinator: &dyn AnyCoordinator) {
     let (shards, loaded) = coordinator.shard_counts();
     let totals = coordinator.totals();
-    let (name, topic) = (coordinator.options().name, coordinator.options().topic.name);
+    let name = coordinator.options().name;
+    let topic = coordinator.options().topic.name;
     let by_state =
         [([("state", "active")], loaded as f64), ([("state", "loading")], (shards - loaded) as f64)];
     let help = format!("Partitions of {topic} led here ({name}-coordinator-metrics,name=num-partitions)");

@@ -113,7 +113,8 @@ const fn is_readable(state: &PartitionImage) -> bool {
 ///
 /// Also returns `None` if the record cannot be read.
 pub fn ballot(at: PartitionRef<'_>, me: ReplicaEntry, rules: ElectionRules) -> Option<Ballot> {
-    let (image, (entry, state)) = (at.image, at.found()?);
+    let image = at.image;
+    let (entry, state) = at.found()?;
     let waits_for_logs = members::waits_for_logs(image, entry, state);
     if !is_leaderless(image, state) || !is_readable(state) || waits_for_logs || !can_lead(image, me, state) {
         return None;

@@ -52,7 +52,8 @@ fn single_replica_leads_without_ballot_after_every_restart() {
 #[test]
 fn first_valid_ballot_wins_and_later_ones_are_rejected() {
     let mut world = without_leader(|_| {});
-    let (second, third) = (world.ballot(2, 1).unwrap(), world.ballot(3, 1).unwrap());
+    let second = world.ballot(2, 1).unwrap();
+    let third = world.ballot(3, 1).unwrap();
     assert_eq!((second.rank, third.rank), (0, 1), "assignment order decides who tries first");
     assert_eq!((second.reason, members_of(&second)), (ElectionReason::InSync, (vec![2, 3], vec![])));
     assert!(matches!(world.submit(&third.change), PartitionOutcome::Written(_)));
@@ -84,7 +85,8 @@ fn ballot_is_rejected_if_candidate_registered_again() {
 fn ballot_from_stale_image_is_rejected_if_a_kept_member_lost_data() {
     guarded(&[Mutation::E10NoIntact], || {
         let mut world = without_leader(|_| {});
-        let (small, large) = (world.ballot(2, 1).unwrap(), world.ballot(2, 3).unwrap());
+        let small = world.ballot(2, 1).unwrap();
+        let large = world.ballot(2, 3).unwrap();
         assert_eq!(members_of(&large), (vec![2, 3], vec![1]));
         let mut other = world.clone();
         other.restarts(3, false);

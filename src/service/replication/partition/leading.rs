@@ -157,8 +157,8 @@ impl Partition {
         batch: Bytes,
         epoch: LeaderEpoch,
     ) -> MaybeFuture<Appended> {
-        let (batch, acks) =
-            (ProducedBatch::from(batch), Acks { all_within: Some(Duration::MAX), ..Acks::LEADER });
+        let batch = ProducedBatch::from(batch);
+        let acks = Acks { all_within: Some(Duration::MAX), ..Acks::LEADER };
         let options = AppendOptions { origin: Origin::Coordinator, ..AppendOptions::default() };
         let attempt = move |this: &Self| Some(this.append_in(Some(epoch), batch.clone(), acks, options)?.0);
         if let Some(appended) = attempt(self) {
@@ -325,7 +325,8 @@ impl Partition {
         if let Some(diverging) = follower::divergence(self.log.as_ref(), position) {
             return Ok(Some(diverging));
         }
-        let (start, end) = (self.log.log_start_offset(), self.log.log_end_offset());
+        let start = self.log.log_start_offset();
+        let end = self.log.log_end_offset();
         if position.offset < start || position.offset > end {
             return Err(ReadError::OffsetOutOfRange { offset: position.offset.get(), start, end }.into());
         }

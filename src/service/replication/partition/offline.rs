@@ -82,7 +82,8 @@ impl Partition {
         let mut assigned = self.assigned.write();
         let offline_state = assigned.offline_state.as_mut().filter(|it| it.applied && !it.in_flight)?;
         let at = image.at(self.topic_id, self.name.partition);
-        let (reason, last_role) = (offline_state.reason, offline_state.last_role);
+        let reason = offline_state.reason;
+        let last_role = offline_state.last_role;
         match offline::decide(at, me, reason, last_role, rules) {
             Decision::Write(change) => {
                 offline_state.in_flight = true;

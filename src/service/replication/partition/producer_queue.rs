@@ -43,7 +43,8 @@ impl WaitingAppends {
         let line = lines.entry(producer).or_default();
         line.count += 1;
         let before = line.last.replace(next);
-        let (appends, cancelled) = (Arc::clone(self), line.cancelled.clone());
+        let appends = Arc::clone(self);
+        let cancelled = line.cancelled.clone();
         AppendPermit { appends, producer, before, failed_before: line.failed, cancelled, _done: done }
     }
 
@@ -127,9 +128,11 @@ mod tests {
     #[tokio::test]
     async fn appends_that_joined_before_a_failure_follow_it_and_others_do_not() {
         let appends = Arc::new(WaitingAppends::default());
-        let (producer, other) = (ProducerId(1), ProducerId(2));
-        let (first, mut second, other) =
-            (appends.join(producer), appends.join(producer), appends.join(other));
+        let producer = ProducerId(1);
+        let other = ProducerId(2);
+        let first = appends.join(producer);
+        let mut second = appends.join(producer);
+        let other = appends.join(other);
         assert!(!first.follows_failure());
         first.fail();
         let mut third = appends.join(producer);

@@ -73,7 +73,8 @@ impl Partition {
     /// A process leads only if the record names one of its own registrations (rule E3), so `me` contains the broker epoch. With a
     /// single replica no other broker can have led since, so any registration of this broker may lead.
     pub fn apply(&self, applied: &Applied) -> bool {
-        let (partition, me) = (&applied.state, applied.me);
+        let partition = &applied.state;
+        let me = applied.me;
         let single = applied.is_single();
         let leads = partition.leader.is_some_and(|leader| {
             leader.id == me.id && (leader.epoch == me.epoch || single || mutated(Mutation::E3LeadsOn))
@@ -299,7 +300,8 @@ impl Partition {
                 ActiveRole::Single
             }
             Some(Applied { state, image, me, rules }) => {
-                let (high_watermark, now) = (self.log.high_watermark(), self.clock.elapsed());
+                let high_watermark = self.log.high_watermark();
+                let now = self.clock.elapsed();
                 let mut leader = Leader::new(me, &state, &image, rules, log_end, high_watermark, now);
                 if let Some(unsettled) = assigned.unsettled.take() {
                     leader.resume(*unsettled);

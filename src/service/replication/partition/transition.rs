@@ -82,7 +82,8 @@ impl Partition {
             return MaybeFuture::Ready(Err(PartitionError::from(hangs).into()));
         }
         let mut permit = self.waiting_appends.join(producer_of(&batch));
-        let (this, arrived) = (Arc::clone(self), self.clock.elapsed());
+        let this = Arc::clone(self);
+        let arrived = self.clock.elapsed();
         // A separate task, because later appends wait for this one even if the caller does not poll the result yet.
         let appended = task::run_on(&Handle::current(), async move {
             permit.acquire().await;

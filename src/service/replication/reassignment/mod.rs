@@ -63,7 +63,8 @@ struct Draft<'i> {
 impl<'i> Draft<'i> {
     fn new(at: PartitionRef<'i>, min_insync_replicas: usize) -> Result<Self, ReassignmentError> {
         let before = at.found().ok_or(ReassignmentError::NoPartition)?.1;
-        let (state, preconditions) = (before.clone(), Vec::new());
+        let state = before.clone();
+        let preconditions = Vec::new();
         Ok(Self { at, before, state, min_insync_replicas, preconditions })
     }
 
@@ -225,7 +226,8 @@ pub fn tidy_elr(
     min_insync_replicas: usize,
     sender: Precondition,
 ) -> Option<PartitionChange> {
-    let (image, (_, state)) = (at.image, at.found()?);
+    let image = at.image;
+    let (_, state) = at.found()?;
     let required = members::min_isr_of(min_insync_replicas, state);
     let enough = members::isr_size(image, &state.isr) >= required;
     let lost_data: Vec<ReplicaEntry> = state
@@ -260,7 +262,8 @@ pub fn prefer(
     min_insync_replicas: usize,
     sender: Precondition,
 ) -> Option<PartitionChange> {
-    let (image, (_, state)) = (at.image, at.found()?);
+    let image = at.image;
+    let (_, state) = at.found()?;
     let to = *state.replicas.first()?;
     let leader = state.leader.filter(|leader| image.is_registered(*leader))?;
     if leader.id == to {

@@ -324,7 +324,8 @@ prop_compose! {
 
 /// Checks what holds for every change of a reassignment (rules E1, E2, U2, U3, U4).
 fn check(before: &ClusterImage, change: &PartitionChange, min: usize) {
-    let (old, new) = (state(before), &change.value.value);
+    let old = state(before);
+    let new = &change.value.value;
     let has = |entries: &[ReplicaEntry], id: BrokerId| entries.iter().any(|entry| entry.id == id);
     assert!(!new.replicas.is_empty());
     assert!(new.isr.iter().all(|entry| old.isr.contains(entry)), "U4: the ISR does not grow");

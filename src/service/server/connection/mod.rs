@@ -347,7 +347,8 @@ impl ConnectionTask {
         }
         // A token without a header may be a short password.
         let length_min = if self.about.login.has_bare_tokens() { 1 } else { REQUEST_BYTES_MIN };
-        let (lengths, budget) = (length_min..=length_max, self.shared.budget.frame_bytes_max());
+        let lengths = length_min..=length_max;
+        let budget = self.shared.budget.frame_bytes_max();
         match frame_length(prefix, self.is_first_frame, lengths, budget) {
             Ok(length) => {
                 let incoming = Incoming { length, since: self.now, is_paused: false, memory: None };
@@ -378,7 +379,8 @@ impl ConnectionTask {
         self.frames_bytes += bytes;
         self.placement.carries_records |= concurrency != Concurrency::Exclusive;
 
-        let (service, about) = (&self.shared.service, &self.about);
+        let service = &self.shared.service;
+        let about = &self.about;
         match std::panic::catch_unwind(AssertUnwindSafe(|| service.call(about, frame))) {
             Ok(Reply::Ready(Ok(response))) => {
                 self.frame_done(bytes);

@@ -95,7 +95,8 @@ fn has_token(expected: Option<&Secret>, headers: &HeaderMap) -> bool {
 /// Whether `host` is another name of `own`: `broker-0.brokers` and `broker-0.brokers.kafka.svc.cluster.local` of `broker-0.brokers.kafka.svc`.
 /// An attacker cannot register a domain with such a name.
 fn is_name_of(host: &str, own: &str) -> bool {
-    let (host, own) = (host.to_ascii_lowercase(), own.to_ascii_lowercase());
+    let host = host.to_ascii_lowercase();
+    let own = own.to_ascii_lowercase();
     let host = host.strip_suffix(".cluster.local").unwrap_or(&host);
     own.strip_prefix(host).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
 }

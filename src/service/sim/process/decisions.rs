@@ -15,7 +15,8 @@ impl Process {
             }
             if !held.candidate && self.image.is_registered(me) {
                 held.candidate = true;
-                let (epoch, lease) = (held.epoch, held.lease);
+                let epoch = held.epoch;
+                let lease = held.lease;
                 let txn = builders::candidacy(keys(), self.id, epoch, lease);
                 self.ask(Pending::Candidacy, Request::Txn(txn), context);
             }
@@ -95,7 +96,8 @@ impl Process {
             return;
         }
         let value = self.live_value(wanted.0, wanted.1);
-        let (lease, read) = (held.lease, live.mod_revision);
+        let lease = held.lease;
+        let read = live.mod_revision;
         let txn = builders::change_registration(keys(), self.id, &value, lease, read);
         self.flags_under_way = true;
         self.ask(Pending::Flags, Request::Txn(txn), context);
@@ -329,7 +331,8 @@ fn settle_restored(
     if replica.campaign.under_way || context.now < replica.campaign.not_before {
         return None;
     }
-    let (topic, partition) = (topic_id(), replica.partition);
+    let topic = topic_id();
+    let partition = replica.partition;
     let logs = context.logs.get(&partition)?;
     let elected =
         restored::elect(image.at(topic, partition), ElectionRules { unclean: false, ..rules }, logs)?;

@@ -490,7 +490,9 @@ impl Process {
                 Some(replica) => replica.on_fetch(fetch, context),
                 None => {
                     let body = super::message::Body::Error;
-                    let (id, partition, epoch) = (fetch.id, fetch.partition, fetch.epoch);
+                    let id = fetch.id;
+                    let partition = fetch.partition;
+                    let epoch = fetch.epoch;
                     let fetched = super::message::FetchResponse { id, partition, epoch, body };
                     context.send(fetch.from.id, Message::FetchResponse(fetched));
                 }

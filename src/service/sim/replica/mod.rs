@@ -226,7 +226,8 @@ impl Replica {
             _ if leads => {
                 self.step_down(context);
                 self.log.begin_epoch(state.leader_epoch); // rule L1
-                let (end, high_watermark) = (self.log.end(), self.high_watermark);
+                let end = self.log.end();
+                let high_watermark = self.high_watermark;
                 let mut core = Leader::new(*me, state, image, *rules, end, high_watermark, *now);
                 if let Some(unsettled) = self.unsettled.take() {
                     core.resume(unsettled);
@@ -602,7 +603,8 @@ impl Replica {
         links: &Arc<LinkTable>,
         context: &mut Context<'_>,
     ) -> Option<PartitionChange> {
-        let (partition, now) = (self.partition, context.now);
+        let partition = self.partition;
+        let now = context.now;
         let Role::Leader(leading) = &mut self.role else { return None };
         if leading.not_before > now {
             return None;

@@ -99,7 +99,8 @@ fn paused_leader_does_not_acknowledge_waiting_produces_after_it_resumes() {
         assert_eq!(world.leader(), Some(2));
         // A client keeps its connection, and the leader does not learn of its replacement.
         world.cut_etcd(1);
-        let (late, late_all) = (world.produce(1, false), world.produce(1, true));
+        let late = world.produce(1, false);
+        let late_all = world.produce(1, true);
         world.resume(BrokerId(1));
         world.run(300);
         world.net = Default::default();

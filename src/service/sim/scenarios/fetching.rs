@@ -197,7 +197,8 @@ fn consumer_that_reads_on_after_failover_does_not_get_out_of_range() {
         world.hold(|event| tells_high_watermark(event, 2, 2) || tells_high_watermark(event, 3, 2));
         let last = world.acked(1);
         // A follower has the record but does not know yet that it is committed.
-        let (follower, leader) = (world.read(2, 1, None), world.read(1, 1, None));
+        let follower = world.read(2, 1, None);
+        let leader = world.read(1, 1, None);
         world.run(20);
         let first = Offset::new(1).unwrap();
         assert_eq!(world.respond(follower), Some(&ClientResponse::Read { from: first, values: vec![] }));
@@ -226,8 +227,9 @@ fn lagging_follower_sends_consumer_back_to_leader() {
         world.falls_behind(3, 1);
         world.acked(1);
         // The follower lacks some records that the consumer has read at the leader. The records that it has are equal.
-        let (beyond, at_the_end, below) =
-            (world.read(3, 3, None), world.read(3, 1, None), world.read(3, 0, None));
+        let beyond = world.read(3, 3, None);
+        let at_the_end = world.read(3, 1, None);
+        let below = world.read(3, 0, None);
         let in_sync = world.read(2, 0, None);
         world.run(20);
         assert_eq!(world.refusal(beyond), Some(ApiError::OffsetNotAvailable));

@@ -41,7 +41,8 @@ fn leader_that_is_cut_off_from_etcd_is_replaced() {
         world.acked(1);
         world.run(2_000);
         assert_eq!(world.leader(), Some(2), "its lease has ended");
-        let (all, leader_only) = (world.produce(1, true), world.produce(1, false));
+        let all = world.produce(1, true);
+        let leader_only = world.produce(1, false);
         world.run(1_000);
         assert!(!world.is_acked(all) && !world.is_acked(leader_only));
         assert_eq!(world.breach(), None);

@@ -48,7 +48,8 @@ fn run(seed: u64, bug: Option<Mutation>, prints: bool) -> (Result<(), String>, C
 
 /// Checks that `seeds` keep every invariant, and that they exercise every kind of event.
 fn assert_invariants(seeds: Range<u64>) {
-    let (count, bug) = (seeds.end - seeds.start, seeded_bug());
+    let count = seeds.end - seeds.start;
+    let bug = seeded_bug();
     let (failed, did) = search(seeds, |seed| run(seed, bug, false), Counters::add);
     if let Some((seed, why)) = failed {
         panic!("seed {seed}: {why}\n  see it: {}", replay("sim-tiering", seed, bug));

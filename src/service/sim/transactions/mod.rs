@@ -46,7 +46,8 @@ static IMAGE: LazyLock<ClusterImage> = LazyLock::new(|| {
         ..PartitionImage::assigned(Vec::new())
     };
     let partition = Arc::new(partition);
-    let (id, name) = (topic_id(), TopicName::new(TOPIC).unwrap());
+    let id = topic_id();
+    let name = TopicName::new(TOPIC).unwrap();
     let mut image = ClusterImage { revision: 1, ..ClusterImage::default() };
     image.topic_names.insert(name.clone(), id);
     let partitions = vec![partition; usize::try_from(PARTITIONS).unwrap()];

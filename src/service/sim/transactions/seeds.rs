@@ -106,7 +106,8 @@ fn run(seed: u64, bug: Option<Mutation>, prints: bool) -> (Result<(), String>, C
 fn assert_invariants(seeds: Range<u64>) {
     let clock = Clock::system();
     let begun = clock.elapsed();
-    let (from, count) = (seeds.start, seeds.end - seeds.start);
+    let from = seeds.start;
+    let count = seeds.end - seeds.start;
     let bug = seeded_bug();
     let (failed, did) = search(seeds, |seed| run(seed, bug, false), Counters::add);
     if let Some((seed, why)) = failed {

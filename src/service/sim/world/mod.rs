@@ -398,7 +398,8 @@ impl World {
             return;
         }
         self.lives += 1;
-        let (life, now) = (self.lives, self.now);
+        let life = self.lives;
+        let now = self.now;
         self.note(|| format!("broker {id} starts, life {life}"));
         let accepts = self.begins_with_acceptance(id);
         self.nodes.get_mut(&id).unwrap().start(life, now, accepts);

@@ -167,7 +167,8 @@ impl World {
         let Some((process, cursor)) = process.and_then(|process| Some((process, process.cursor?))) else {
             return;
         };
-        let (end, generation) = (self.etcd.history.len(), self.etcd.generation);
+        let end = self.etcd.history.len();
+        let generation = self.etcd.generation;
         if process.generation != generation && process.image.revision <= self.etcd.state.revision {
             // The stream ended when etcd was restored. The process opens it again at the revision of its image.
             let after = self.etcd.after(process.image.revision);

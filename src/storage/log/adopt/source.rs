@@ -137,7 +137,8 @@ impl SourceDirectory {
         })?;
         let was_clean = volume.read(CLEAN_SHUTDOWN).map_err(failed)?.is_some();
         let checkpoints = OffsetCheckpoints::read_of_kafka(&volume).map_err(failed)?;
-        let (mut logs, mut others) = (Vec::new(), Vec::new());
+        let mut logs = Vec::new();
+        let mut others = Vec::new();
         for entry in volume.list("").map_err(failed)?.unwrap_or_default() {
             if !entry.is_directory || entry.name == KRAFT_DIRECTORY || entry.name == "lost+found" {
                 continue;

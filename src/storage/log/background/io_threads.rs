@@ -112,7 +112,8 @@ impl Storage {
     pub(in crate::log) fn run(&self, work: Work, job: impl FnOnce() + Send + 'static) {
         #[cfg(any(test, feature = "testing"))]
         let job = {
-            let (job, unfinished) = (crate::types::mutation::with_mutation(job), self.0.unfinished.token());
+            let job = crate::types::mutation::with_mutation(job);
+            let unfinished = self.0.unfinished.token();
             move || {
                 job();
                 drop(unfinished);

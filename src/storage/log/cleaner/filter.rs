@@ -172,7 +172,9 @@ fn rebuild<'a>(
 ) -> Result<BatchRetention, String> {
     let base_timestamp = horizon.unwrap_or(header.base_timestamp);
     let shift = header.base_timestamp.wrapping_sub(base_timestamp);
-    let (mut plain, mut record_count, mut max_timestamp) = (Vec::new(), 0, -1);
+    let mut plain = Vec::new();
+    let mut record_count = 0;
+    let mut max_timestamp = -1;
     for record in kept {
         record_count += 1;
         max_timestamp = max_timestamp.max(header.base_timestamp.wrapping_add(record.timestamp_delta));

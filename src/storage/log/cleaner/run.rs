@@ -298,9 +298,13 @@ impl Run<'_> {
         };
         let most = u64::from(self.topic.segment_bytes);
         let index_most = u64::from(self.topic.segment_index_bytes);
-        let (mut groups, mut sources) = (Vec::new(), all.as_slice());
+        let mut groups = Vec::new();
+        let mut sources = all.as_slice();
         while let Some(first) = sources.first() {
-            let (mut size, mut index, mut times, mut count) = (0, 0, 0, 0);
+            let mut size = 0;
+            let mut index = 0;
+            let mut times = 0;
+            let mut count = 0;
             for segment in sources {
                 size += u64::from(segment.size_bytes());
                 index += index_bytes(segment, SegmentFile::Index);
@@ -336,7 +340,8 @@ impl Run<'_> {
             // Nothing was removed: keep the segment.
             Ok(None) => self.with_log(move |log, _| swap::discard(log, base)),
             Ok(Some(mut finished)) => {
-                let (sources, newest) = (group.to_vec(), Arc::clone(newest));
+                let sources = group.to_vec();
+                let newest = Arc::clone(newest);
                 // Such a pass cleans each segment alone and keeps every marker.
                 finished.keeps_txn_index = filter.has_left_records;
                 let keys_end = offset(filter.map.latest_offset() + 1);

@@ -119,7 +119,8 @@ impl Source {
         mut each: impl FnMut(u32, &BatchHeader, &[u8]) -> Result<bool, Stopped>,
     ) -> Result<(), Stopped> {
         let io = |error| Stopped::Unusable(Unusable::Io(Arc::new(error)));
-        let (mut position, mut present) = (0u32, 0usize);
+        let mut position = 0u32;
+        let mut present = 0usize;
         let size = self.end_position as usize;
         while position < self.end_position {
             let start = position as usize;

@@ -307,7 +307,8 @@ impl Control {
     /// Decides whether a log needs cleaning. Opens a closed log only if the plan may have changed.
     fn plan(&self, log: &Arc<Log>, is_disk_full: bool, now: Millis) -> Option<CleaningPlan> {
         let topic = log.config();
-        let (log_start, log_end) = (log.log_start_offset().get(), log.log_end_offset().get());
+        let log_start = log.log_start_offset().get();
+        let log_end = log.log_end_offset().get();
         let stable_end = log.last_stable_offset().get();
         let checkpoint = log.cleaned_offset();
         let (first_dirty, _) = choose::first_dirty(checkpoint, log_start, log_end);

@@ -58,7 +58,8 @@ impl Housekeeper {
     pub fn start(shared: &Arc<LogDirsInner>) -> Self {
         let stop = Arc::new(Stop::default());
         let start = |name: &str, serve: Box<ThreadBody>| {
-            let (stop, weak) = (Arc::clone(&stop), Arc::downgrade(shared));
+            let stop = Arc::clone(&stop);
+            let weak = Arc::downgrade(shared);
             std::thread::Builder::new()
                 .name(name.to_owned())
                 .spawn(move || serve(&weak, &stop))
@@ -192,7 +193,8 @@ impl HousekeepingState {
 
     /// Returns the checkpoints that may lag and are due now.
     fn take_due(&mut self, log_dir: &LogDir) -> Vec<Checkpoint> {
-        let (now, mut due) = (log_dir.clock.elapsed(), Vec::new());
+        let now = log_dir.clock.elapsed();
+        let mut due = Vec::new();
         let high_watermark_interval = log_dir.options.high_watermark_checkpoint_interval;
         for (kind, next, interval) in [
             (Checkpoint::RecoveryPoint, &mut self.next_recovery_points, Duration::ZERO),

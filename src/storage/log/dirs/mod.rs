@@ -120,7 +120,8 @@ impl LogDirs {
     /// After a clean stop this reads one file per directory, not one per log. Blocks on the disk.
     pub fn open(mut options: LogDirsOptions) -> Result<Self, OpenError> {
         let limits = host::raise_limits();
-        let (directories, logs) = (options.dirs.len().max(1), &mut options.options);
+        let directories = options.dirs.len().max(1);
+        let logs = &mut options.options;
         let most = open_logs_max(limits, logs.sealed_segments_open_max.saturating_mul(directories));
         logs.open_logs_max = logs.open_logs_max.min((most / directories).max(1));
         let mut opened = Opened::default();

@@ -27,7 +27,8 @@ impl LogDirs {
         for directory in dirs {
             let owner = meta_in(directory)?.and_then(|meta| meta.pod);
             if let Some(found) = owner.filter(|owner| owner != pod) {
-                let (directory, expected) = (directory.clone(), pod.to_owned());
+                let directory = directory.clone();
+                let expected = pod.to_owned();
                 return Err(OpenError::Mismatch { directory, key: "pod", found, expected });
             }
         }

@@ -52,7 +52,8 @@ pub(in crate::log) fn serve(shared: &Weak<LogDirsInner>, stop: &Stop) {
     let mut pause = ROUND;
     while !stop.wait(pause) {
         let Some(all) = shared.upgrade() else { return };
-        let (options, now) = (all.options.scrub, all.clock.now_ms());
+        let options = all.options.scrub;
+        let now = all.clock.now_ms();
         let progress = progress.get_or_insert_with(|| read_progress(&all));
         pause = ROUND;
         if options.interval_ms <= 0 || !progress.is_due(now, options.interval_ms) {

@@ -222,7 +222,8 @@ impl LogDirs {
             None => {
                 let checkpoints = found.log_dir.checkpoints.lock();
                 let at = |kind: Checkpoint| checkpoints.get(kind, partition);
-                let (log_start, recovery_point) = (at(Checkpoint::LogStart), at(Checkpoint::RecoveryPoint));
+                let log_start = at(Checkpoint::LogStart);
+                let recovery_point = at(Checkpoint::RecoveryPoint);
                 let end = LogEnd {
                     log_start,
                     log_end: recovery_point.max(log_start),

@@ -91,13 +91,15 @@ impl LogDirsInner {
     /// Starts to record I/O errors in every directory that is still writable (rule B2).
     pub fn record_failures(self: &Arc<Self>) {
         for log_dir in &self.log_dirs {
-            let (shared, storage) = (Arc::downgrade(self), log_dir.storage.clone());
+            let shared = Arc::downgrade(self);
+            let storage = log_dir.storage.clone();
             log_dir.when_changed(move |failure| {
                 if let Some(shared) = shared.upgrade() {
                     shared.health_changed.notify_one();
                 }
                 let Some(reason) = failure else { return };
-                let (shared, reason) = (shared.clone(), reason.to_owned());
+                let shared = shared.clone();
+                let reason = reason.to_owned();
                 // The calling thread may be one that must not block.
                 storage.run(Work::Maintenance, move || {
                     if let Some(shared) = shared.upgrade() {

@@ -116,7 +116,8 @@ impl MetaProperties {
         let line = |key, value: &Option<String>| {
             value.as_ref().map(|value| format!("{key}={value}\n")).unwrap_or_default()
         };
-        let (cluster, pod) = (line("cluster.id", &self.cluster_id), line("ketcd.pod", &self.pod));
+        let cluster = line("cluster.id", &self.cluster_id);
+        let pod = line("ketcd.pod", &self.pod);
         let directory = ids::encode_uuid(self.directory_id);
         format!("#\nnode.id={}\ndirectory.id={directory}\nversion=1\n{cluster}{pod}", self.node_id)
     }

@@ -80,7 +80,8 @@ impl OffsetIndex {
 
     /// The last entry for which `holds` is true. `holds` must be true for a prefix of the entries.
     fn floor(&self, holds: impl Fn(&OffsetEntry) -> bool) -> Option<OffsetEntry> {
-        let (mut low, mut high) = (0, self.len());
+        let mut low = 0;
+        let mut high = self.len();
         while low < high {
             let middle = low + (high - low) / 2;
             if self.get(middle).is_some_and(|entry| holds(&entry)) {

@@ -93,7 +93,8 @@ impl Detector {
     fn tick(&mut self, pending: u32) -> Option<u32> {
         let is_quiet = pending <= self.limit / 2;
         self.quiet = if is_quiet { self.quiet.saturating_add(1) } else { 0 };
-        let (quiet, longest) = (self.quiet, self.limit.saturating_mul(PROBATION_MAX));
+        let quiet = self.quiet;
+        let longest = self.limit.saturating_mul(PROBATION_MAX);
         if pending >= self.limit && !self.is_out {
             self.is_out = true;
             self.probation = match self.probation {

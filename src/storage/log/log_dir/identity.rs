@@ -219,6 +219,7 @@ pub(in crate::log) fn revoke_run_marker(
     directories: &[Uuid],
     lost: PossibleLoss,
 ) -> io::Result<()> {
-    let (io_errors, directories) = (NOT_REGISTERED.to_owned(), directories.to_vec());
+    let io_errors = NOT_REGISTERED.to_owned();
+    let directories = directories.to_vec();
     RunMarker { io_errors, directories, lost, ..RunMarker::of_this_run(volume, node_id)? }.write(volume)
 }

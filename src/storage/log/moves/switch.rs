@@ -109,7 +109,8 @@ pub fn switch(log: &Arc<Log>, state: &mut WriterState, copy: &mut Copy, one: &Mo
     log.segments().iter().flat_map(|all| all.iter()).for_each(|segment| segment.set_replaced());
     log.set_segments(None);
     log.note_files_closed();
-    let (to, directory) = (Arc::clone(&copy.to), copy.directory.clone());
+    let to = Arc::clone(&copy.to);
+    let directory = copy.directory.clone();
     *state = WriterState::Moved(Box::new(Switch { to, directory, closed }));
     log.writer(state)?;
     if !log.is_in(&copy.to) {
@@ -171,7 +172,8 @@ impl Switch {
     }
 
     fn replace(&self, log: &Arc<Log>) -> Result<(), Unusable> {
-        let (from, to) = (Arc::clone(&log.log_dir()), &self.to);
+        let from = Arc::clone(&log.log_dir());
+        let to = &self.to;
         let failed = |error| to.write_error("move of a log", error);
         // ORDER: the rename of the copy is synced before anything of the old log is removed.
         to.volume.sync_directory("").map_err(failed)?;

@@ -152,7 +152,9 @@ impl Moves {
 
     fn carry_out(&self, one: &Arc<Move>) {
         let started = one.log.log_dir().clock.elapsed();
-        let (partition, from, to) = (one.log.partition(), one.log.log_dir().path(), one.to.path());
+        let partition = one.log.partition();
+        let from = one.log.log_dir().path();
+        let to = one.to.path();
         info!(%partition, from = %from.display(), to = %to.display(), "log is being moved");
         match self.copy(one) {
             Ok(()) => {

@@ -199,7 +199,8 @@ impl Log {
             Unusable::Io(error) => error.to_string(),
             other => other.to_string(),
         };
-        let (now_ms, end) = (log_dir.clock.elapsed_ms(), self.log_end_offset());
+        let now_ms = log_dir.clock.elapsed_ms();
+        let end = self.log_end_offset();
         let mut failure = self.failure.last.lock();
         let before = failure.as_ref().map(|before| before.health);
         let (since_ms, is_queued) =

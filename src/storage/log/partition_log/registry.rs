@@ -49,7 +49,8 @@ pub(super) struct Usage {
 
 impl Usage {
     pub fn new(registry: &Arc<LogRegistry>, log: &Weak<Log>, now_s: u64) -> Self {
-        let (registry, log) = (Arc::clone(registry), Weak::clone(log));
+        let registry = Arc::clone(registry);
+        let log = Weak::clone(log);
         Self { registry, log, last_used_s: now_s.into(), is_active: false.into(), open_number: 0.into() }
     }
 }

@@ -31,7 +31,8 @@ impl Log {
     pub fn summarize(self: &Arc<Self>, from: Offset) -> MaybeFuture<Result<Summary, ReadError>> {
         self.when_open(Work::LookUp, move |log| {
             let segments = log.segments().ok_or_else(|| log.why_closed())?;
-            let (mut summaries, mut first_ms) = (Vec::new(), None);
+            let mut summaries = Vec::new();
+            let mut first_ms = None;
             for (count, segment) in (1..).zip(segments.iter()) {
                 let (end, mut size_bytes) = segment.tail();
                 if end <= from.get() || size_bytes == 0 {
@@ -49,7 +50,8 @@ impl Log {
                     size_bytes = size_bytes.saturating_sub(position);
                     first_ms = Some(if timestamp < 0 { last_written_ms } else { timestamp });
                 }
-                let (size_bytes, is_sealed) = (size_bytes.into(), count < segments.len());
+                let size_bytes = size_bytes.into();
+                let is_sealed = count < segments.len();
                 summaries.push(SegmentSummary { end: offset(end), size_bytes, last_written_ms, is_sealed });
             }
             Ok((summaries, first_ms))

@@ -251,7 +251,8 @@ impl Log {
         }
         let state = std::mem::replace(&mut queue.state, WriterState::Busy);
         drop(queue);
-        let (log, lane) = (Arc::clone(self), self.lane(kind));
+        let log = Arc::clone(self);
+        let lane = self.lane(kind);
         self.log_dir().storage.run(lane, move || log.drain(lane, state));
     }
 

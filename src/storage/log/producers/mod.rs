@@ -114,7 +114,8 @@ impl ProducerState {
 
     /// The error for a batch that this producer's epoch fences.
     fn invalid_epoch(&self, header: &BatchHeader) -> AppendError {
-        let (current, got) = (ProducerEpoch(self.epoch), ProducerEpoch(header.producer_epoch));
+        let current = ProducerEpoch(self.epoch);
+        let got = ProducerEpoch(header.producer_epoch);
         AppendError::InvalidProducerEpoch { producer: ProducerId(header.producer_id), current, got }
     }
 
@@ -411,7 +412,8 @@ mod tests {
     #[test]
     fn unknown_producer_cannot_begin_after_its_rejected_batch() {
         let mut producers = Producers::default();
-        let (first, second) = (batch(0, 5, 3, 1), batch(0, 8, 1, 4));
+        let first = batch(0, 5, 3, 1);
+        let second = batch(0, 8, 1, 4);
         assert!(producers.check(&second, None).unwrap().is_none(), "its state may have expired");
         let error = producers.check(&second, Some(5)).unwrap_err();
         assert!(matches!(error, AppendError::OutOfOrderSequence { expected: 5, got: 8, .. }), "{error}");

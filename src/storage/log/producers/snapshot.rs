@@ -50,7 +50,8 @@ pub fn encode(producers: &Producers, now: Millis) -> Vec<u8> {
 /// Decodes a snapshot; `None` if it is damaged or has another version: it is then treated as absent.
 pub fn decode(bytes: &[u8]) -> Option<Producers> {
     let mut rest = bytes;
-    let (version, crc) = (rest.try_get_i16().ok()?, rest.try_get_u32().ok()?);
+    let version = rest.try_get_i16().ok()?;
+    let crc = rest.try_get_u32().ok()?;
     if version != VERSION || crc != crc32c(rest) {
         return None;
     }
@@ -59,8 +60,12 @@ pub fn decode(bytes: &[u8]) -> Option<Producers> {
     let mut producers = Producers::default();
     for entry in entries {
         let mut entry = entry.as_slice();
-        let (id, epoch, last_sequence) = (entry.get_i64(), entry.get_i16(), entry.get_i32());
-        let (last_offset, offset_delta, timestamp) = (entry.get_i64(), entry.get_i32(), entry.get_i64());
+        let id = entry.get_i64();
+        let epoch = entry.get_i16();
+        let last_sequence = entry.get_i32();
+        let last_offset = entry.get_i64();
+        let offset_delta = entry.get_i32();
+        let timestamp = entry.get_i64();
         let last = Batch { last_sequence, last_offset, offset_delta, timestamp };
         let last = (last_offset >= 0).then_some(last);
         let mut state = ProducerState::new(epoch, entry.get_i32(), timestamp, last);

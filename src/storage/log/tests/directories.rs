@@ -327,8 +327,8 @@ fn log_start_offsets_that_earlier_version_wrote_without_checksums_are_used() {
         fixture.dirs().housekeep();
         drop(log);
         fixture.crash();
-        let (checkpoint, sums) =
-            (fixture.path().join("log-start-offset-checkpoint"), fixture.path().join("ketcd-log-start-crc"));
+        let checkpoint = fixture.path().join("log-start-offset-checkpoint");
+        let sums = fixture.path().join("ketcd-log-start-crc");
         assert!(sums.exists());
         let text = fs::read_to_string(&checkpoint).unwrap();
         assert!(text.contains("t 0 1"), "{text}");

@@ -45,7 +45,8 @@ fn error_of_one_log_contains_operation_and_path_and_does_not_affect_others() {
     let log = fixture.log(config());
     let error = append(&log, batch(NOW, &[b"v"])).unwrap_err();
     assert!(matches!(error, AppendError::Unusable(Unusable::Io(_))), "{error}");
-    let (text, log_dir) = (error.to_string(), fixture.path());
+    let text = error.to_string();
+    let log_dir = fixture.path();
     assert!(text.contains("open of a log in ") && text.contains(log_dir.to_str().unwrap()), "{text}");
     append_ok(&fixture.log_of("other", 0, config()), batch(NOW, &[b"v"]));
 }

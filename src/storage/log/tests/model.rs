@@ -106,7 +106,9 @@ impl Model {
         self.producers.retain(|_, (_, batches)| !batches.is_empty());
         if self.end < self.start {
             // All remaining records are before the log start offset: the log restarts there.
-            let (start, epoch, stamp) = (self.start, self.epoch, self.stamp);
+            let start = self.start;
+            let epoch = self.epoch;
+            let stamp = self.stamp;
             *self = Self { start, end: start, committed: start, epoch, stamp, ..Self::default() };
         }
     }
@@ -130,7 +132,8 @@ impl Run {
     }
 
     fn part(&self, part: u8) -> i64 {
-        let (start, end) = (self.model.start, self.model.end);
+        let start = self.model.start;
+        let end = self.model.end;
         start + (end - start) * i64::from(part) / 255
     }
 
@@ -205,7 +208,8 @@ impl Run {
                 let to = self.model.start - 20 + i64::from(*to) % 100;
                 let to = to.max(0);
                 self.log.restart_at(at(to), ANY_REASON).wait_blocking().unwrap();
-                let (epoch, stamp) = (self.model.epoch, self.model.stamp);
+                let epoch = self.model.epoch;
+                let stamp = self.model.stamp;
                 self.model = Model { start: to, end: to, committed: to, epoch, stamp, ..Model::default() };
                 assert_eq!(self.log.latest_epoch(), None);
                 self.log.begin_epoch(LeaderEpoch(epoch));
@@ -294,7 +298,8 @@ impl Run {
     }
 
     fn check_laws(&self) {
-        let (log, model) = (&self.log, &self.model);
+        let log = &self.log;
+        let model = &self.model;
         assert_eq!(log.log_end_offset(), at(model.end));
         assert_eq!(log.log_start_offset(), at(model.start));
         assert!(

@@ -125,7 +125,8 @@ fn move_preserves_log_and_producer_state() {
     let log = disks.log();
     fill(&log);
     disks.dirs().housekeep();
-    let (before, first) = (state(&log), log.directory_id());
+    let before = state(&log);
+    let first = log.directory_id();
     disks.move_to(1);
     disks.wait();
     assert_eq!((state(&log), disks.log_dir()), (before, 1));

@@ -220,7 +220,8 @@ fn slow_batch_checks_delay_only_their_log_and_keep_append_order() {
     let other = fixture.log_of("other", 0, config());
     let release = block_threads(&fixture.storage, Work::Check);
     let append = |log: &Arc<Log>| log.append(batch(NOW, &[b"v"]), LeaderEpoch(0), AppendOptions::default());
-    let (first, second) = (append(&recompressed), append(&recompressed));
+    let first = append(&recompressed);
+    let second = append(&recompressed);
     // The first append to a log opens its files.
     assert_eq!(append(&other).wait_blocking().unwrap().first_offset, at(0));
     drop(release);

@@ -127,7 +127,8 @@ fn aborted_transactions_survive_restarts_and_damaged_files() {
         let names = std::fs::read_dir(fixture.path().join("t-0")).unwrap().map(|entry| entry.unwrap().path());
         names.filter(|path| path.to_str().unwrap().ends_with(suffix)).collect::<Vec<_>>()
     };
-    let (indexes, snapshots) = (files(".txnindex"), files(".snapshot"));
+    let indexes = files(".txnindex");
+    let snapshots = files(".snapshot");
     assert!(indexes.len() >= 2 && snapshots.len() >= 4, "{indexes:?}, {snapshots:?}");
     fixture.close();
     for path in &indexes {

@@ -100,7 +100,9 @@ pub async fn run(args: AdoptArgs) -> Outcome {
 async fn write(plan: &Plan, args: &AdoptArgs) -> Outcome<u64> {
     let total = plan.logs().count();
     let mut progress = Progress::start();
-    let (mut done, mut copied, mut targets) = (0, 0, Vec::new());
+    let mut done = 0;
+    let mut copied = 0;
+    let mut targets = Vec::new();
     for broker in plan.brokers() {
         let path = plan.directory_of(broker);
         let failed = |error: std::io::Error| Error::cannot_write(&path, &error);

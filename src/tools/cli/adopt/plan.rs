@@ -194,7 +194,8 @@ impl Plan {
         let mut text = Screen::line(format!("{} cluster {}", summary.from, summary.cluster_id));
         for broker in &summary.brokers {
             let stop = if broker.was_stopped_cleanly { "stopped cleanly" } else { "was killed" };
-            let (id, logs) = (broker.id, count(broker.logs, "log"));
+            let id = broker.id;
+            let logs = count(broker.logs, "log");
             text.push(format!("  broker {id}: {logs} in {}; {stop}", broker.directories.join(", ")));
         }
         let size = bytes(summary.size_bytes);
@@ -251,7 +252,8 @@ pub fn empty(path: &Path, kept: &[&str]) -> std::io::Result<()> {
 
 /// What to know about the owner of files that are linked into both an old and a new directory.
 fn owners(old: &Path, data: &Path) -> Option<Difference> {
-    let (before, after) = (owner_of(old).ok()?, owner_of_new_files(data, old).ok()?);
+    let before = owner_of(old).ok()?;
+    let after = owner_of_new_files(data, old).ok()?;
     Some(if before == after || after == 0 {
         Difference {
             what: format!("owner of the shared files: user {before}"),

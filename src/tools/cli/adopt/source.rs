@@ -121,7 +121,8 @@ fn refused(error: SourceError) -> Error {
 
 /// Reads the directories of stopped brokers.
 pub fn read_directories(paths: &[PathBuf]) -> Outcome<Vec<SourceDirectory>> {
-    let (mut progress, mut done) = (Progress::start(), 0);
+    let mut progress = Progress::start();
+    let mut done = 0;
     let mut each = || {
         done += 1;
         progress.show(|| format!("{done} logs checked"));

@@ -57,7 +57,8 @@ struct Drained {
 /// Runs the command.
 pub async fn run(args: DrainArgs) -> Outcome {
     let mut cluster = connect(&args.common.connect).await?;
-    let (broker, replicas) = (args.broker, args.replicas);
+    let broker = args.broker;
+    let replicas = args.replicas;
     // A stopped broker can be emptied too: the new replicas copy from the leaders.
     if !replicas && !cluster.brokers().await?.contains(&broker) {
         return Err(Error::failure(format!("broker {broker} is not in the cluster"))

@@ -69,7 +69,8 @@ pub async fn run(args: ElectArgs) -> Outcome {
     cluster.check("no leader was elected", response.error_code, &None)?;
     let results = response.replica_election_results.iter().flat_map(|topic| {
         topic.partition_result.iter().map(|result| {
-            let (topic, partition) = (topic.topic.to_string(), result.partition_id);
+            let topic = topic.topic.to_string();
+            let partition = result.partition_id;
             let elected = result.error_code == ErrorCode::None.code();
             if result.error_code != ErrorCode::ElectionNotNeeded.code() {
                 let what = format_args!("{topic}-{partition} has no new leader");

@@ -49,7 +49,8 @@ pub async fn run(args: RebalanceArgs) -> Outcome {
         if !now.asked {
             return Ok(now);
         }
-        let (moving, copies) = (count(now.moving, "partition"), count(now.copies, "replica"));
+        let moving = count(now.moving, "partition");
+        let copies = count(now.copies, "replica");
         progress.show(|| format!("{moving} moving, {copies} to be copied after that"));
         Err(Error::new(ErrorKind::Temporary, format!("{copies} are still to be copied"))
             .help("the move continues without this command; to check again, repeat the command"))

@@ -44,7 +44,8 @@ pub async fn run(args: DeleteArgs) -> Outcome {
     let mut cluster = if args.dry_run {
         connect(&args.common.connect).await?
     } else {
-        let (groups, topics) = (args.groups.join(", "), args.topic.join(", "));
+        let groups = args.groups.join(", ");
+        let topics = args.topic.join(", ");
         let what = match topics.as_str() {
             "" => format!("delete {groups} and all committed offsets"),
             _ => format!("delete the offsets of {groups} in {topics}"),

@@ -256,7 +256,8 @@ pub fn load(options: &LoadOptions, level: Option<String>) -> Outcome<(Config, Lo
     for problem in config.warnings() {
         let place = problem.place.as_ref().map(|origin| origin.place());
         let joined = |lines: &[String]| (!lines.is_empty()).then(|| lines.join("; "));
-        let (details, help) = (joined(&problem.details), joined(&problem.help));
+        let details = joined(&problem.details);
+        let help = joined(&problem.help);
         warn!(place, details, help, "{}", problem.headline);
     }
     for (reason, keys) in config.without_effect() {

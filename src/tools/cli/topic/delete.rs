@@ -57,7 +57,8 @@ pub async fn run(args: DeleteArgs) -> Outcome {
     if !args.ids.is_empty() && cluster.first.version_of::<DeleteTopicsRequest>()? < DELETES_BY_ID {
         return Err(Error::failure("this broker deletes topics only by name").at(cluster.address()));
     }
-    let (mut names, mut ids) = (args.topics, args.ids);
+    let mut names = args.topics;
+    let mut ids = args.ids;
     if args.now {
         // Apache Kafka has no such list.
         let mut kept = undelete::deleted(&mut cluster).await.unwrap_or_default();

@@ -70,7 +70,9 @@ fn partitions_table(topics: &[Topic], usage: UsageArgs, format: Format) -> Table
     usage.columns(table.wide(&["EPOCH", "OFFLINE"])).rows(
         topics.iter().flat_map(|topic| &topic.partitions),
         |it| {
-            let (start, end, offline) = (it.start_offset, it.end_offset, &it.offline_replicas);
+            let start = it.start_offset;
+            let end = it.end_offset;
+            let offline = &it.offline_replicas;
             let records = end.zip(start).map(|(end, start)| end - start);
             let cells = json!([
                 it.partition,

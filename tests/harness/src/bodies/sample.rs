@@ -230,7 +230,8 @@ impl BodyBuilder {
         self.number_named("tag count", Form::Varint(0), Some(known.len() as u32 + unknown));
         for field in known {
             varint::put_u32(&mut self.bytes, field.tag.unwrap());
-            let (outer, marks) = (std::mem::take(&mut self.bytes), self.marks.len());
+            let outer = std::mem::take(&mut self.bytes);
+            let marks = self.marks.len();
             self.field(field, depth, true);
             let value = std::mem::replace(&mut self.bytes, outer);
             let inner = self.marks.split_off(marks);

@@ -71,7 +71,8 @@ impl Bucket {
 
     fn on(server: Arc<Server>, host: &str) -> Self {
         static NEXT: AtomicUsize = AtomicUsize::new(0);
-        let (prefix, ports) = (format!("test-{}", NEXT.fetch_add(1, Ordering::Relaxed)), Ports::reserve());
+        let prefix = format!("test-{}", NEXT.fetch_add(1, Ordering::Relaxed));
+        let ports = Ports::reserve();
         let listener = TcpListener::bind((host, ports.first())).expect("a reserved port");
         let address = listener.local_addr().expect("a socket");
         let proxy = Proxy::new(server.ports.address(), format!("{prefix}/"));
@@ -143,7 +144,8 @@ impl Bucket {
     }
 
     pub fn put(&self, name: &str, content: impl Into<Bytes>) {
-        let (path, content): (_, Bytes) = (self.path(name), content.into());
+        let path = self.path(name);
+        let content: Bytes = content.into();
         let written = self.server.ask(|client| async move { client.put(&path, content.into()).await });
         written.expect("the object is written");
     }

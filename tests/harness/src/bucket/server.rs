@@ -20,7 +20,8 @@ pub struct Server {
 impl Server {
     /// Starts the server and waits until its bucket can be listed. The error says that MinIO is not installed.
     pub fn start() -> Result<Self, String> {
-        let (ports, folder) = (Ports::reserve(), directory());
+        let ports = Ports::reserve();
+        let folder = directory();
         let process = spawn(&ports, &folder)?;
         process.wait_for_line(0, "API:");
         // MinIO takes each folder of its drive for a bucket.
@@ -45,7 +46,8 @@ impl Server {
     where
         F: Future<Output: Send> + Send + 'static,
     {
-        let (work, (sender, result)) = (work(self.client.clone()), std::sync::mpsc::channel());
+        let work = work(self.client.clone());
+        let (sender, result) = std::sync::mpsc::channel();
         self.runtime().spawn(async move { sender.send(work.await).is_ok() });
         result.recv().expect("the call ends")
     }

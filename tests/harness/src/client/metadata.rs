@@ -62,7 +62,8 @@ pub async fn ask_on(peer: &mut BrokerConn, topic: &str) -> Result<View, ClientEr
         MetadataRequest::default().with_allow_auto_topic_creation(false).with_topics(Some(vec![topic]));
     let response = peer.call_at(&request, METADATA_VERSION).await?;
     let brokers = response.brokers.iter().map(|broker| {
-        let (host, port) = (broker.host.as_str(), broker.port);
+        let host = broker.host.as_str();
+        let port = broker.port;
         (
             broker.node_id.0,
             if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") },
@@ -70,7 +71,8 @@ pub async fn ask_on(peer: &mut BrokerConn, topic: &str) -> Result<View, ClientEr
     });
     let ids = |ids: &[BrokerId]| ids.iter().map(|id| id.0).collect();
     let partitions = response.topics.iter().flat_map(|topic| &topic.partitions).map(|p| {
-        let (replicas, isr) = (ids(&p.replica_nodes), ids(&p.isr_nodes));
+        let replicas = ids(&p.replica_nodes);
+        let isr = ids(&p.isr_nodes);
         (
             p.partition_index,
             PartitionView {

@@ -185,8 +185,8 @@ pub async fn fetch_numbered(
     let records = records_of(partition.records.as_ref()).into_iter().filter(|record| record.offset >= offset);
     let found = records.map(|record| {
         let mut parts = record.value.split('/');
-        let (producer, number) =
-            (parts.next().unwrap().parse().unwrap(), parts.next().unwrap().parse().unwrap());
+        let producer = parts.next().unwrap().parse().unwrap();
+        let number = parts.next().unwrap().parse().unwrap();
         NumberedRecord { offset: record.offset, producer, number }
     });
     Ok(Ok((found.collect(), partition.high_watermark)))

@@ -172,7 +172,9 @@ fn sends(
                         report.acked_ops += 1;
                         report.acked_records += count.unsigned_abs();
                         let partition = partitions.entry(*partition).or_default();
-                        let (producer, first, count) = (*producer, *first, *count);
+                        let producer = *producer;
+                        let first = *first;
+                        let count = *count;
                         match *offset {
                             Some(offset) => partition.acked.push(Run { offset, producer, first, count }),
                             None => {
@@ -224,7 +226,8 @@ fn polls(
                     }
                     reader.next = Some(run.offset + run.count);
                     for index in 0..run.count {
-                        let (offset, value) = (run.offset + index, (run.producer, run.first + index));
+                        let offset = run.offset + index;
+                        let value = (run.producer, run.first + index);
                         add_value(known, *partition, offset, value, client, report);
                         if client == FINAL {
                             known.last.insert(offset, value);
@@ -363,7 +366,8 @@ fn acks(number: i32, partition: &Partition, report: &mut Report) {
         partition.last.iter().map(|(&offset, &value)| (value, offset)).collect();
     for run in &partition.acked {
         for index in 0..run.count {
-            let (offset, value) = (run.offset + index, (run.producer, run.first + index));
+            let offset = run.offset + index;
+            let value = (run.producer, run.first + index);
             match partition.last.get(&offset) {
                 Some(found) if *found == value => continue,
                 found => match places.get(&value) {

@@ -346,7 +346,8 @@ pub async fn etcd_leader_lost(cluster: &mut Cluster, load: &Load, loss: Loss) {
 /// Waits until a member of etcd has shown for each broker that the remaining time of its lease went up.
 async fn until_leases_are_renewed(cluster: &Cluster, member: usize) {
     let mut etcd = cluster.etcd.client_of(member).await;
-    let (mut remaining, mut renewed) = (BTreeMap::new(), BTreeSet::new());
+    let mut remaining = BTreeMap::new();
+    let mut renewed = BTreeSet::new();
     eventually("every broker renews its lease", async || {
         let live = etcd.get(format!("{PREFIX}brokers/live/"), Some(GetOptions::new().with_prefix())).await;
         for registration in live.iter().flat_map(|live| live.kvs()) {

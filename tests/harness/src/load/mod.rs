@@ -188,7 +188,8 @@ impl Load {
         eventually(&format!("progress: {}", window.name), async || {
             let (all, least) = self.acked_in(window);
             (all >= PROGRESS && least >= 3).then_some(()).ok_or_else(|| {
-                let (view, errors) = (self.leaders.view(), self.history.errors());
+                let view = self.leaders.view();
+                let errors = self.history.errors();
                 format!(
                     "{all} acknowledged sends, {least} in the slowest partition\n{view:?}\nerrors: {errors:?}"
                 )
@@ -215,7 +216,8 @@ impl Load {
     pub async fn assert_no_acks(&self, partitions: &[i32]) {
         let since = now_ms();
         let results = || {
-            let (mut first_sent, mut results) = (BTreeMap::new(), Vec::new());
+            let mut first_sent = BTreeMap::new();
+            let mut results = Vec::new();
             for entry in self.history.entries() {
                 let Op::Send { state, partition, producer, first, count, why, .. } = entry.op else {
                     continue;

@@ -184,7 +184,9 @@ impl Producer {
     }
 
     fn note(&self, state: State, first: i64, offset: Option<i64>, why: Option<String>) {
-        let (partition, producer, count) = (self.partition, self.number, self.sending.records);
+        let partition = self.partition;
+        let producer = self.number;
+        let count = self.sending.records;
         let op = Op::Send { state, partition, producer, first, count, offset, why };
         self.history.note(&self.client, op);
     }

@@ -88,7 +88,8 @@ impl Network {
         let pid = holder.id().to_string();
         self.hosts.insert(number, Host { holder });
         started.map_err(|error| format!("no namespace for a server: {error}"))?;
-        let (here, there) = (format!("{NET}.{number}.1"), address(number));
+        let here = format!("{NET}.{number}.1");
+        let there = address(number);
         let link = device(number);
         run("ip", &["link", "add", &link, "type", "veth", "peer", "name", "eth0", "netns", &pid])?;
         run("ip", &["addr", "add", &format!("{here}/24"), "dev", &link])?;
@@ -224,7 +225,8 @@ fn divert(from: u8, to: u8, table: &str) -> Result<(), String> {
 
 /// A routing rule that drops forwarded packets silently, also those of open connections, without a packet filter.
 fn rule(verb: &str, from: u8, to: u8) {
-    let (from, to) = (address(from), address(to));
+    let from = address(from);
+    let to = address(to);
     run("ip", &["rule", verb, "from", &from, "to", &to, "blackhole"]).unwrap();
 }
 

@@ -159,7 +159,8 @@ fn with_pkcs12_key(
             .map(Plain::new)
             .map_err(unsupported)
     };
-    let (key, iv) = (derive(Pkcs12KeyType::EncryptionKey, key_length)?, derive(Pkcs12KeyType::Iv, 8)?);
+    let key = derive(Pkcs12KeyType::EncryptionKey, key_length)?;
+    let iv = derive(Pkcs12KeyType::Iv, 8)?;
     Ok(if_der(cipher(&key, &iv, data)))
 }
 

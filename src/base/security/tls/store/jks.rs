@@ -38,7 +38,8 @@ fn read_entries(input: &mut &[u8]) -> Option<Entries> {
     let mut entries = Entries::default();
     for _ in 0..input.try_get_u32().ok()? {
         let tag = input.try_get_u32().ok()?;
-        let (_alias, _created) = (text(input)?, input.try_get_u64().ok()?);
+        let _alias = text(input)?;
+        let _created = input.try_get_u64().ok()?;
         match tag {
             PRIVATE_KEY_TAG => {
                 let key = StoredKey::Encrypted(data(input)?.to_vec());

@@ -138,7 +138,8 @@ impl Store {
 
     /// The private keys of a key store, or why each cannot be decrypted.
     pub fn keys(&self, passwords: &Passwords) -> Result<Vec<Result<KeyAndChain, TlsError>>, TlsError> {
-        let (of_store, of_key) = (Password::of_key_store(passwords), Password::of_key(passwords));
+        let of_store = Password::of_key_store(passwords);
+        let of_key = Password::of_key(passwords);
         let entries = match &self.content {
             Content::Pem(text) => return Ok(vec![pem::key_and_chain(text.reveal(), of_key)]),
             Content::Pkcs12(bytes) => pkcs12::entries(bytes, of_store)?,

@@ -53,12 +53,14 @@ struct Sections<'a> {
 impl<'a> Sections<'a> {
     /// Kafka also accepts PEM texts whose line ends were replaced by spaces. Those that come from YAML can be indented.
     fn of(text: &'a str) -> Self {
-        let (mut plain, mut encrypted_key) = (String::new(), None);
+        let mut plain = String::new();
+        let mut encrypted_key = None;
         let mut parts = text.split("-----").peekable();
         while let Some(part) = parts.next() {
             let has_cipher = parts.peek().is_some_and(|body| body.contains(CIPHER_HEADER));
             if part == "BEGIN ENCRYPTED PRIVATE KEY" || (part.starts_with("BEGIN ") && has_cipher) {
-                let (body, _end_label) = (parts.next(), parts.next());
+                let body = parts.next();
+                let _end_label = parts.next();
                 encrypted_key = encrypted_key.or(body);
             } else if part.starts_with("BEGIN ") || part.starts_with("END ") {
                 plain.extend(["-----", part, "-----\n"]);

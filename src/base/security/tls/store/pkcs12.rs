@@ -58,7 +58,8 @@ fn verify_mac<D: Digest + FixedOutputReset + BlockSizeUser>(
     mac: &MacData,
     password: &[u8],
 ) -> Option<()> {
-    let (salt, length) = (mac.mac_salt.as_bytes(), <D as Digest>::output_size());
+    let salt = mac.mac_salt.as_bytes();
+    let length = <D as Digest>::output_size();
     let key = derive_key::<D>(password, salt, Pkcs12KeyType::Mac, mac.iterations, length).ok()?;
     SimpleHmac::<D>::new_from_slice(&key)
         .ok()?
@@ -80,7 +81,8 @@ fn bags_of(part: &ContentInfo, password: Password<'_>) -> Result<Vec<SafeBag>, T
 }
 
 fn entries_of(bags: &[SafeBag]) -> der::Result<Entries> {
-    let (mut keys, mut certificates) = (Vec::new(), Vec::new());
+    let mut keys = Vec::new();
+    let mut certificates = Vec::new();
     for bag in bags {
         let value = AnyRef::from_der(&bag.bag_value)?.value();
         match bag.bag_id {

@@ -24,7 +24,8 @@ fn verdicts(identity: &str, trust: &str) -> Vec<Result<(), String>> {
             versions: vec![version.to_owned()],
             ..TlsSettings::default()
         };
-        let (tested, ordinary) = (keys(identity, &authority.pem), keys(&authority.identity("a"), trust));
+        let tested = keys(identity, &authority.pem);
+        let ordinary = keys(&authority.identity("a"), trust);
         [handshake(tested.clone(), ordinary.clone(), "localhost"), handshake(ordinary, tested, "localhost")]
     };
     ["TLSv1.2", "TLSv1.3"].into_iter().flat_map(in_version).collect()

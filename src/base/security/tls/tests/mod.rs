@@ -112,7 +112,8 @@ fn fixture(name: &str) -> Option<Pem> {
 
 /// Whether a client accepts the server, and the server the client.
 fn handshake(server: TlsSettings, client: TlsSettings, name: &str) -> Result<(), String> {
-    let (server, client) = (Tls::load(server).unwrap().config(), Tls::load(client).unwrap().config());
+    let server = Tls::load(server).unwrap().config();
+    let client = Tls::load(client).unwrap().config();
     handshake::attempt(&server, &client, name).map_err(|failure| failure.to_string())
 }
 
@@ -166,7 +167,8 @@ fn both_sides_refuse_expired_certificates() {
 
 #[test]
 fn both_sides_check_certificates_and_names() {
-    let (ours, theirs) = (Authority::new(), Authority::new());
+    let ours = Authority::new();
+    let theirs = Authority::new();
     let identity = ours.identity("server");
     let server = |client_auth| TlsSettings {
         identity: text(&identity),

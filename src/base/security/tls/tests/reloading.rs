@@ -74,7 +74,8 @@ fn changed<S: Side>(first: &str, second: &str, keys: TlsSettings) -> (Tls<S>, te
 #[test]
 fn certificate_that_cannot_work_never_replaces_one_that_does() {
     let authority = Authority::new();
-    let (good, other) = (authority.identity("good"), authority.identity("other"));
+    let good = authority.identity("good");
+    let other = authority.identity("other");
     let certificate = |identity: &str| identity[identity.find("-----BEGIN C").unwrap()..].to_owned();
     for (new, why) in [
         (authority.identity_until("new", 2029), "expired at 2029-12-31T00:00:00Z"),
@@ -133,7 +134,8 @@ fn client_keeps_its_certificate_if_the_new_one_is_for_servers_only_and_brokers_a
 
 #[test]
 fn certificate_expires_with_the_intermediate_that_signed_it() {
-    let (root, key) = (Authority::new(), KeyPair::generate().unwrap());
+    let root = Authority::new();
+    let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, "middle");
     params.not_after = date_time_ymd(2029, 1, 1);

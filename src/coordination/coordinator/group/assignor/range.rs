@@ -25,7 +25,8 @@ pub fn assign(spec: &GroupSpec<'_>) -> Assignment {
         let Ok(count) = i32::try_from(members.len()) else { continue };
         for topic in topics {
             let partitions = spec.topics.get(topic).map_or(0, |topic| topic.partitions.max(0));
-            let (least, mut extra) = (partitions / count, partitions % count);
+            let least = partitions / count;
+            let mut extra = partitions % count;
             let mut next = 0;
             for member in &members {
                 if next == partitions {

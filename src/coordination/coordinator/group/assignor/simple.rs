@@ -49,7 +49,8 @@ fn share<'m>(
     }
     let sharing = members.len().div_ceil(partitions.len());
     let places = sharing * partitions.len();
-    let (each, mut with_one_more) = (places / members.len(), places % members.len());
+    let each = places / members.len();
+    let mut with_one_more = places % members.len();
     let mut sharers: BTreeMap<Partition, Vec<&Name>> =
         partitions.iter().map(|one| (*one, Vec::new())).collect();
     // Members by their number of partitions.

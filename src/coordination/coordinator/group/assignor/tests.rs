@@ -131,7 +131,8 @@ fn invariant_level(assignment: &Assignment) {
 fn invariant_no_better_single_move(group: &Group, assignment: &Assignment) {
     for (owner, topic, _) in pairs(assignment) {
         for (id, _) in group.members.iter().filter(|(_, m)| m.subscribed.contains(&topic)) {
-            let (most, least) = (load(&assignment[&owner]), load(&assignment[id]));
+            let most = load(&assignment[&owner]);
+            let least = load(&assignment[id]);
             assert!(most < least + 2, "{owner} has {most}, {id} only {least}, and both read {topic}");
         }
     }

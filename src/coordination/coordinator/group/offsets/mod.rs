@@ -182,7 +182,9 @@ impl Offsets {
                     expire_timestamp,
                     topic_id: topic.id,
                 };
-                let (group, topic, partition) = (request.group.clone(), topic.name.clone(), partition.index);
+                let group = request.group.clone();
+                let topic = topic.name.clone();
+                let partition = partition.index;
                 self.replay(&group, &topic, partition, Some(value.clone()), transaction);
                 context.write(Record::OffsetCommit { group, topic, partition, value: Some(value) });
             }
@@ -377,7 +379,8 @@ impl Offsets {
         let Some(now) = context.image.topic_by_id(entry.topic_id) else { return };
         let is_newer = stored(now.name.as_str()).is_some_and(|there| there.topic_id == now.id);
         if !is_newer && !self.pending.contains(group, &now.name.as_str().into(), partition) {
-            let (topic, value) = (Name::from(now.name.as_str()), Some(entry.value()));
+            let topic = Name::from(now.name.as_str());
+            let value = Some(entry.value());
             self.replay(group, &topic, partition, value.clone(), None);
             context.write(Record::OffsetCommit { group: group.clone(), topic, partition, value });
         }
@@ -405,9 +408,11 @@ impl Offsets {
     pub fn saved(&self, image: &ClusterImage) -> Vec<SavedOffset> {
         let saved = self.table.iter().map(|(group, topic, partition, entry)| {
             let by_name = image.topic_names.get(&**topic).filter(|_| entry.topic_id == TopicId::ZERO);
-            let (group, topic, topic_id) =
-                (group.clone(), topic.clone(), *by_name.unwrap_or(&entry.topic_id));
-            let (offset, metadata) = (entry.offset, entry.metadata());
+            let group = group.clone();
+            let topic = topic.clone();
+            let topic_id = *by_name.unwrap_or(&entry.topic_id);
+            let offset = entry.offset;
+            let metadata = entry.metadata();
             SavedOffset { group, topic, topic_id, partition, offset, metadata }
         });
         saved.collect()
@@ -416,7 +421,8 @@ impl Offsets {
     /// Deletes the committed offset of a partition and the pending ones.
     fn delete_one(&mut self, context: &mut Context<'_>, group: &Name, topic: &Name, partition: i32) {
         self.replay(group, topic, partition, None, None);
-        let (group, topic) = (group.clone(), topic.clone());
+        let group = group.clone();
+        let topic = topic.clone();
         context.write(Record::OffsetCommit { group, topic, partition, value: None });
     }
 }

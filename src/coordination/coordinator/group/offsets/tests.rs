@@ -27,7 +27,8 @@ struct World {
 
 impl World {
     fn step<T>(&mut self, act: impl FnOnce(&mut Offsets, &mut Context<'_>) -> T) -> T {
-        let (mut timers, mut result) = (Timers::default(), CoordinatorResult::default());
+        let mut timers = Timers::default();
+        let mut result = CoordinatorResult::default();
         let mut context = Context {
             now: Now { wall_ms: self.wall_ms, elapsed_ms: 0, uncertainty_ms: 0 },
             epoch: LeaderEpoch(1),
@@ -329,7 +330,8 @@ fn offsets_of_a_deleted_topic_do_not_count_for_its_successor_before_their_deleti
     let mut world = World::default();
     world.make_topic("t", id(1));
     world.commit("g", "t", &[(0, 100)]);
-    let (group, topic) = (Name::from("g"), Name::from("t"));
+    let group = Name::from("g");
+    let topic = Name::from("t");
     let producer = Producer { id: ProducerId(7), epoch: ProducerEpoch(0) };
     let value = OffsetCommitValue {
         offset: 200,

@@ -54,7 +54,8 @@ impl LogRecord for Record {
         let group = Name::read(key, "group")?;
         Ok(match kind {
             kind::LEGACY_OFFSET_COMMIT | kind::OFFSET_COMMIT => {
-                let (topic, partition) = (Name::read(key, "topic")?, i32::read(key, "partition")?);
+                let topic = Name::read(key, "topic")?;
+                let partition = i32::read(key, "partition")?;
                 let newest = if kind == kind::OFFSET_COMMIT { 4 } else { 0 };
                 let value = decode_value(value, newest, 4)?;
                 value.map(|value| Self::OffsetCommit { group, topic, partition, value })

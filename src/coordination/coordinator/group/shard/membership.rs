@@ -86,7 +86,8 @@ impl GroupShard {
     ) -> Result<ConsumerGroupHeartbeatResponse, Refused> {
         let request = &heartbeat.request;
         validate(context.settings, request)?;
-        let (name, leaves) = (&request.group, request.epoch < 0);
+        let name = &request.group;
+        let leaves = request.epoch < 0;
         let not_found = |message| Err(Refused::new(ErrorCode::GroupIdNotFound, message));
         let (group, response) = match self.groups.get_mut(name) {
             Some(Group::Consumer(group)) if leaves => return group.leave_heartbeat(context, request),

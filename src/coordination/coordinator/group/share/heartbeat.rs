@@ -172,7 +172,8 @@ impl ShareGroup {
     /// Gives a member its target, as far as it still subscribes to it. Returns whether its partitions have changed.
     fn reconcile(&mut self, context: &mut Context<'_>, id: &Name, has_resubscribed: bool) -> bool {
         let Some(member) = self.members.get(id) else { return false };
-        let (before, epoch) = (&member.current, self.assignment.epoch);
+        let before = &member.current;
+        let epoch = self.assignment.epoch;
         if before.epoch == epoch && !has_resubscribed {
             return false;
         }

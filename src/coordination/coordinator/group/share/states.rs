@@ -49,7 +49,8 @@ impl States {
 
     /// The partitions of a topic that are not initialized, with their start offsets. All records of an added partition are new to the group.
     fn missing(&self, topic: &TopicImage) -> impl Iterator<Item = ((TopicId, i32), i64)> {
-        let (all, first_added) = ((0..).take(topic.partitions.len()), self.first_added(topic.id));
+        let all = (0..).take(topic.partitions.len());
+        let first_added = self.first_added(topic.id);
         let missing = all.map(|index| (topic.id, index)).filter(|partition| !self.is_initialized(*partition));
         missing.map(move |partition| (partition, if partition.1 < first_added { NO_START } else { 0 }))
     }
@@ -247,7 +248,8 @@ impl ShareGroup {
             });
             topics.collect()
         };
-        let (unsettled, initialized) = (listed(states.unsettled), listed(states.initialized));
+        let unsettled = listed(states.unsettled);
+        let initialized = listed(states.initialized);
         let value = ShareStatesValue { unsettled, initialized, deleting: Vec::new() };
         self.write(context, ShareRecord::States(Some(value)));
     }

@@ -137,7 +137,8 @@ impl MemoryLog {
         inner.end += i64::from(header.last_offset_delta) + 1;
         inner.batches.push(bytes.into());
         inner.epochs.push(epoch);
-        let (end, commits) = (inner.end, !inner.holds_commits);
+        let end = inner.end;
+        let commits = !inner.holds_commits;
         drop(inner);
         if commits {
             self.0.seen.send_modify(|seen| seen.0 = end);

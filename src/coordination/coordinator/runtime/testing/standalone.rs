@@ -93,7 +93,8 @@ impl<S: Shard> StandaloneShard<S> {
         step: impl FnOnce(&mut S, &mut Context<'_, S>),
     ) -> CoordinatorResult<S> {
         let mut result = CoordinatorResult::default();
-        let (timers, batch_bytes_max) = (&mut self.timers, usize::MAX);
+        let timers = &mut self.timers;
+        let batch_bytes_max = usize::MAX;
         let mut context: Context<'_, S> = Context {
             now,
             epoch: LeaderEpoch(1),

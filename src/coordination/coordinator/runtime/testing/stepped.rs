@@ -40,7 +40,8 @@ pub struct Stepped<S: Shard> {
 impl<S: Shard<Record: Clone>> Stepped<S> {
     /// Replays the log, which this broker now leads in `epoch`.
     pub fn load(log: MemoryLog, epoch: LeaderEpoch, input: Input<'_, S>) -> Self {
-        let (mut shard, mut replayed) = (S::default(), Replayed::default());
+        let mut shard = S::default();
+        let mut replayed = Replayed::default();
         let all: Vec<Bytes> = log.batches();
         for batch in &all {
             batches::replay(batch, &mut replayed, &mut shard);
@@ -48,7 +49,8 @@ impl<S: Shard<Record: Clone>> Stepped<S> {
         assert_eq!((replayed.unknown, replayed.broken), (0, 0));
         let end = crate::coordinator::runtime::CoordinatorLog::end_offset(&log);
         let active = Active::new(shard, 0, end);
-        let (replies, written) = (Vec::new(), Vec::new());
+        let replies = Vec::new();
+        let written = Vec::new();
         let mut loaded = Self { active, log, epoch, committing: None, replies, tickets: 0, written };
         loaded.result(input, |shard, context| {
             shard.loaded(context);

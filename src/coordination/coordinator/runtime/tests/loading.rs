@@ -117,7 +117,8 @@ async fn resigning_leader_answers_all_requests_and_drops_its_state() {
 
 #[tokio::test]
 async fn recreated_topic_is_loaded_again_with_the_same_leader_epoch() {
-    let (old, new) = (MemoryLog::new(), MemoryLog::new());
+    let old = MemoryLog::new();
+    let new = MemoryLog::new();
     let coordinator = coordinator(&old);
     assert_eq!(in_time(set(&coordinator, "a", 5)).await, Ok(()));
     let topic = TopicId::new(uuid::Uuid::from_u128(2)).unwrap();

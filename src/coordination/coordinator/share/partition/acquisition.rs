@@ -39,7 +39,8 @@ impl Acquisition {
     pub const ANY_RECORD: Self = Self::new(1, false, 1);
 
     pub const fn new(wanted: i64, completes_batches: bool, batch_size: i64) -> Self {
-        let (follows_others, has_archived) = (false, false);
+        let follows_others = false;
+        let has_archived = false;
         Self {
             next: 0,
             wanted,
@@ -75,7 +76,8 @@ impl Acquisition {
 
     fn add(&mut self, offsets: &Range<i64>, deliveries: i16) {
         self.wanted -= offsets.end - offsets.start;
-        let (first_offset, last_offset) = (offsets.start, offsets.end - 1);
+        let first_offset = offsets.start;
+        let last_offset = offsets.end - 1;
         match self.acquired.last_mut() {
             Some(last)
                 if (last.last_offset + 1, last.deliveries) == (first_offset, deliveries)
@@ -108,7 +110,8 @@ impl SharePartition {
         acquisition.has_archived |= self.archive(from..nothing_until);
         let offsets = acquisition.next.max(nothing_until)..batch.offsets.end;
         acquisition.next = acquisition.next.max(batch.offsets.end);
-        let (wanted, limit) = (acquisition.wanted, self.limit(step));
+        let wanted = acquisition.wanted;
+        let limit = self.limit(step);
         let mut has_acquired = false;
         for (offsets, delivery) in self.available(offsets).collect::<Vec<_>>() {
             let room = acquisition.wanted.min(limit - offsets.start);
@@ -145,7 +148,8 @@ impl SharePartition {
     ///
     /// Records that wait for their pause or for the dead-letter topic do not hold the others back, unless they are too many.
     fn limit(&self, step: &Step) -> i64 {
-        let (start, most) = (self.progress.start(), step.rules.locks_max);
+        let start = self.progress.start();
+        let most = step.rules.locks_max;
         let oldest = self.in_delivery(start..i64::MAX).next().map_or(start, |(offsets, _)| offsets.start);
         let oldest = if oldest > start && self.waiting() >= most { start } else { oldest };
         oldest.saturating_add(most).max(self.end())

@@ -94,7 +94,8 @@ struct Store {
 
 impl Store {
     fn initialized() -> Self {
-        let (id, name) = (key().topic, TopicName::new("t").unwrap());
+        let id = key().topic;
+        let name = TopicName::new("t").unwrap();
         let partitions = vec![Arc::new(PartitionImage::assigned(Vec::new()))];
         let mut image = ClusterImage::default();
         image
@@ -136,7 +137,8 @@ impl Store {
     }
 
     fn write(&mut self, leader_epoch: i32, progress: &Progress) -> ErrorCode {
-        let (start_offset, batches) = (progress.start(), progress.batches());
+        let start_offset = progress.start();
+        let batches = progress.batches();
         self.ask(WriteState { index: 0, state_epoch: 1, leader_epoch, start_offset, finished: -1, batches })
             .error
     }
@@ -198,7 +200,8 @@ fn acquired_record_that_is_deleted_still_gets_its_dead_letter() {
 
 #[test]
 fn renewed_lock_lasts_from_its_renewal() {
-    let (mut core, log) = (SharePartition::new(Progress::at(0)), [records(0..2)]);
+    let mut core = SharePartition::new(Progress::at(0));
+    let log = [records(0..2)];
     fetch_all(&mut core, &step(1, 0), &log);
     assert_eq!(acknowledge(&mut core, &step(1, 29_999), 0..1, &[RENEW]), ErrorCode::None);
     assert_eq!((core.version(), core.next_expiry_ms()), (0, Some(30_000)));
@@ -210,7 +213,8 @@ fn renewed_lock_lasts_from_its_renewal() {
 fn finished_records_are_one_range_and_markers_are_stored_with_the_next_acknowledgement() {
     let log: Vec<_> =
         (0..12).map(|at| LogBatch { offsets: at..at + 1, is_deliverable: at % 2 == 0 }).collect();
-    let (mut core, step) = (SharePartition::new(Progress::at(0)), step(1, 0));
+    let mut core = SharePartition::new(Progress::at(0));
+    let step = step(1, 0);
     fetch(&mut core, &step, &log, Acquisition::ANY_RECORD);
     for (number, kind) in (1..).zip([ACCEPT, REJECT, ACCEPT, REJECT, ACCEPT]) {
         let first = fetch(&mut core, &step, &log, Acquisition::ANY_RECORD)[0].first_offset;
@@ -224,7 +228,8 @@ fn finished_records_are_one_range_and_markers_are_stored_with_the_next_acknowled
 #[test]
 fn last_delivery_is_alone_also_with_a_limit_of_two() {
     let step = Step { rules: DeliveryRules { deliveries_max: 2, ..rules() }, ..step(1, 0) };
-    let (mut core, log) = (SharePartition::new(Progress::at(0)), [records(0..4)]);
+    let mut core = SharePartition::new(Progress::at(0));
+    let log = [records(0..4)];
     fetch_all(&mut core, &step, &log);
     core.release_all(&step);
     assert_eq!(fetch_all(&mut core, &step, &log), [(0..1, 2)]);

@@ -260,7 +260,8 @@ impl World {
     }
 
     fn fetch(&mut self, member: u64, wanted: i64, completes_batches: bool) {
-        let (current, log) = (self.current(), self.log.clone());
+        let current = self.current();
+        let log = self.log.clone();
         let acquisition = Acquisition::new(wanted, completes_batches, 4);
         let acquired = self.step(current, member, |core, step| fetch(core, step, &log, acquisition));
         let leader = &mut self.leaders[current];

@@ -80,7 +80,8 @@ struct BalancerState {
 
 /// Runs a round whenever this broker is the controller, until `stop`.
 pub(in crate::broker) async fn run(balancer: Balancer, stop: CancellationToken) {
-    let (mut memory, mut pause) = (None, Duration::ZERO);
+    let mut memory = None;
+    let mut pause = Duration::ZERO;
     while stop.run_until_cancelled(tokio::time::sleep(pause)).await.is_some() {
         let (next, stuck) = if balancer.cx.is_acting_controller() {
             let new = || BalancerState {
@@ -149,7 +150,8 @@ fn with_replicas(cx: &BrokerContext, image: &Arc<ClusterImage>) -> BTreeMap<Brok
 }
 
 fn not_replaced(gone: &BTreeMap<BrokerId, usize>) -> Option<(usize, String)> {
-    let (first, count) = (gone.keys().next()?, gone.values().sum());
+    let first = gone.keys().next()?;
+    let count = gone.values().sum();
     let text = format!(
         "{count} replicas of brokers that are gone, such as broker {first}, cannot be replaced: their partitions have no leader, or no other \
          broker is left or has room (replica.replacement.disk.percent): start a broker, or give the others larger disks"
@@ -203,7 +205,8 @@ async fn move_replicas(
     let mut plan = Plan::default();
     for (goal, is_due) in [(Goal::Leave, !gone.is_empty()), (Goal::Back, is_back)] {
         if is_due && plan.is_empty() {
-            let (mut members, mut placed) = (members(image, gone, leaves), placed(image, leaves));
+            let mut members = members(image, gone, leaves);
+            let mut placed = placed(image, leaves);
             let space = measure(balancer, image, &members, goal, keys.disk_percent_max).await;
             space.limit(&mut members, &mut placed);
             plan = balance::plan(&members, &placed, goal, free);
@@ -263,7 +266,8 @@ async fn begin(
 ) -> Duration {
     let decide = |image: &ClusterImage, request: &Reassign| {
         let state = |image| find_partition(image, &request.topic, request.partition).map(|(_, state)| state);
-        let (before, now) = (state(planned)?, state(image)?);
+        let before = state(planned)?;
+        let now = state(image)?;
         // What a client has requested since the plan was made must not be undone.
         if !has_same_assignment(before, now) {
             return Ok(None);

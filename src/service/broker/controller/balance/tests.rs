@@ -38,7 +38,8 @@ fn unreachable_additions(image: &ClusterImage) -> Vec<Reassign> {
 }
 
 fn put(image: &mut ClusterImage, partition: PartitionImage) {
-    let (id, name) = (TopicId::new(Uuid::from_u128(1)).unwrap(), TopicName::new("t").unwrap());
+    let id = TopicId::new(Uuid::from_u128(1)).unwrap();
+    let name = TopicName::new("t").unwrap();
     let topic = TopicImage {
         id,
         name: name.clone(),

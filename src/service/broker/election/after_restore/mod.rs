@@ -269,7 +269,8 @@ pub(in crate::broker) fn is_newer_than_etcd(image: &ClusterImage, partition: &Pa
 impl Waiting {
     fn problem(&self, image: &ClusterImage) -> Option<(usize, String)> {
         let (id, index) = self.partitions.first()?;
-        let (topic, count) = (image.topics.get(id)?, self.partitions.len());
+        let topic = image.topics.get(id)?;
+        let count = self.partitions.len();
         let (running, offline): (Vec<&BrokerId>, Vec<_>) =
             self.brokers.iter().partition(|id| image.brokers.contains_key(*id));
         let list = |ids: &[&BrokerId]| ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");

@@ -79,7 +79,8 @@ fn number_of_sessions_is_limited_and_unused_session_is_replaced() {
 fn unused_session_is_removed_unless_its_request_waits() {
     let sessions = FetchSessions::new(5, BYTES);
     let begin = || sessions.begin(request(0, 0), vec![wanted(0, 0)], &[], Duration::ZERO).unwrap();
-    let (_, waiting) = (begin(), begin());
+    let _ = begin();
+    let waiting = begin();
     sessions.drop_unused(UNUSED);
     assert_eq!(sessions.count(), 2);
     sessions.drop_unused(UNUSED + Duration::from_secs(1));
@@ -129,7 +130,8 @@ fn follower_session_replaces_consumer_session_but_not_the_reverse() {
         let request = SessionRequest { follower, ..request(0, 0) };
         sessions.begin(request, vec![wanted(0, 0)], &[], Duration::from_secs(seconds)).unwrap().id()
     };
-    let (first, second) = (begin(false, 0), begin(false, 1));
+    let first = begin(false, 0);
+    let second = begin(false, 1);
     assert_eq!(begin(false, 2), 0);
     assert_ne!(begin(true, 2), 0);
     let next = |id| sessions.begin(request(id, 1), vec![], &[], Duration::from_secs(2)).map(|_| ());

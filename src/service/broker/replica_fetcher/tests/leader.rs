@@ -98,7 +98,8 @@ impl Leader {
         let address = port.address();
         self.ports.lock().push(port);
         let tasks: Arc<Mutex<Vec<JoinHandle<()>>>> = Arc::default();
-        let (leader, all) = (Arc::clone(self), Arc::clone(&tasks));
+        let leader = Arc::clone(self);
+        let all = Arc::clone(&tasks);
         let accept = tokio::spawn(async move {
             while let Ok((socket, _)) = listener.accept().await {
                 leader.connections.fetch_add(1, Ordering::SeqCst);
@@ -171,7 +172,8 @@ impl Leader {
             .iter()
             .flat_map(|topic| topic.partitions.iter().map(|index| (key(topic.id), *index)))
             .collect();
-        let (id, epoch) = (request.session_id, request.session_epoch);
+        let id = request.session_id;
+        let epoch = request.session_epoch;
         let session = SessionRequest { id, epoch, uses_ids: true, follower: false };
         let begun = self.sessions.begin(session, wanted.collect(), &forgotten, Duration::ZERO);
         let frame = move |response: &FetchResponse| {

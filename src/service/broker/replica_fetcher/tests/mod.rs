@@ -29,7 +29,8 @@ fn fetchers_with(keys: ReplicationConfig) -> Fetchers {
 }
 
 async fn equal(leader: &Replica, follower: &Replica, index: usize) {
-    let (a, b) = (leader.partitions[index].log(), follower.partitions[index].log());
+    let a = leader.partitions[index].log();
+    let b = follower.partitions[index].log();
     eventually("follower and leader have the same log end", async || {
         a.log_end_offset() == b.log_end_offset()
     })
@@ -41,10 +42,12 @@ async fn equal(leader: &Replica, follower: &Replica, index: usize) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_copies_all_bytes_and_the_high_watermark() {
     let config = topic_config();
-    let (first, follower) = (Replica::new(0, 3, &config), Replica::new(ME, 3, &config));
+    let first = Replica::new(0, 3, &config);
+    let follower = Replica::new(ME, 3, &config);
     let served = Leader::new(first.partitions.clone());
     let socket = served.serve().await;
-    let (state, image) = (record(0, 4, &[0, ME]), image(&[(0, &socket.address)]));
+    let state = record(0, 4, &[0, ME]);
+    let image = image(&[(0, &socket.address)]);
     first.take(&image, &state);
     let fetchers = fetchers_with(keys());
     follow(&fetchers, &follower, &image, &state);
@@ -71,7 +74,8 @@ async fn follower_copies_all_bytes_and_the_high_watermark() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn logs_that_diverge_over_several_epochs_become_equal_in_several_rounds() {
     let config = topic_config();
-    let (first, follower) = (Replica::new(0, 2, &config), Replica::new(ME, 2, &config));
+    let first = Replica::new(0, 2, &config);
+    let follower = Replica::new(ME, 2, &config);
     // KIP-279: each log has epochs that the other lacks.
     fill(&first.partitions[0], &[(1, 0), (3, 8), (6, 12)], 15);
     fill(&follower.partitions[0], &[(1, 0), (2, 5), (4, 9), (5, 11)], 14);
@@ -81,7 +85,8 @@ async fn logs_that_diverge_over_several_epochs_become_equal_in_several_rounds() 
     follower.partitions[1].log().begin_epoch(LeaderEpoch(6));
     let served = Leader::new(first.partitions.clone());
     let socket = served.serve().await;
-    let (state, image) = (record(0, 7, &[0]), image(&[(0, &socket.address)]));
+    let state = record(0, 7, &[0]);
+    let image = image(&[(0, &socket.address)]);
     first.take(&image, &state);
     lead(&first.partitions[0], 7, &["new"]);
     lead(&first.partitions[1], 7, &["new"]);
@@ -101,13 +106,15 @@ async fn logs_that_diverge_over_several_epochs_become_equal_in_several_rounds() 
 async fn in_sync_replica_stops_instead_of_truncating_committed_records() {
     let config = topic_config();
     for (in_sync, stops) in [(&[0, ME][..], true), (&[0][..], false)] {
-        let (first, follower) = (Replica::new(0, 2, &config), Replica::new(ME, 2, &config));
+        let first = Replica::new(0, 2, &config);
+        let follower = Replica::new(ME, 2, &config);
         fill(&first.partitions[0], &[(1, 0)], 5);
         fill(&follower.partitions[0], &[(1, 0), (2, 5)], 9);
         follower.partitions[0].log().update_high_watermark(at(8));
         let served = Leader::new(first.partitions.clone());
         let socket = served.serve().await;
-        let (state, image) = (record(0, 3, in_sync), image(&[(0, &socket.address)]));
+        let state = record(0, 3, in_sync);
+        let image = image(&[(0, &socket.address)]);
         first.take(&image, &state);
         let fetchers = fetchers_with(keys());
         follow(&fetchers, &follower, &image, &state);
@@ -138,7 +145,8 @@ async fn in_sync_replica_stops_instead_of_truncating_committed_records() {
 fn put(partition: &Arc<Partition>, epoch: i32, key: &str, value: &str) {
     let end = partition.log().log_end_offset().get();
     let mut builder = BatchBuilder::new().base_offset(end).leader_epoch(epoch);
-    let (key, value) = (Some(key.as_bytes()), Some(value.as_bytes()));
+    let key = Some(key.as_bytes());
+    let value = Some(value.as_bytes());
     builder.push(NewRecord { timestamp: 1_700_000_000_000, key, value, headers: &[] }).unwrap();
     partition.log().append_as_follower(builder.build(), LeaderEpoch(epoch)).wait_blocking().unwrap();
 }
@@ -153,7 +161,8 @@ async fn follower_gets_back_values_that_it_compacted_away_because_of_truncated_o
         segment_bytes: 100,
         ..topic_config()
     };
-    let (first, follower) = (Replica::new(0, 1, &config), Replica::new(ME, 1, &config));
+    let first = Replica::new(0, 1, &config);
+    let follower = Replica::new(ME, 1, &config);
     for replica in [&first, &follower] {
         put(&replica.partitions[0], 1, "k", "old value");
         put(&replica.partitions[0], 1, "other", "v");
@@ -172,7 +181,8 @@ async fn follower_gets_back_values_that_it_compacted_away_because_of_truncated_o
     // An unclean election: the leader has only the old value.
     let served = Leader::new(first.partitions.clone());
     let socket = served.serve().await;
-    let (state, image) = (record(0, 3, &[0]), image(&[(0, &socket.address)]));
+    let state = record(0, 3, &[0]);
+    let image = image(&[(0, &socket.address)]);
     first.take(&image, &state);
     put(&first.partitions[0], 3, "next", "v");
     let fetchers = fetchers_with(keys());
@@ -193,11 +203,13 @@ async fn failing_partition_does_not_delay_others() {
     ];
     for fault in faults {
         let begun = Instant::now();
-        let (first, follower) = (Replica::new(0, 2, &config), Replica::new(ME, 2, &config));
+        let first = Replica::new(0, 2, &config);
+        let follower = Replica::new(ME, 2, &config);
         let served = Leader::new(first.partitions.clone());
         served.faults.lock().insert(0, fault);
         let socket = served.serve().await;
-        let (state, image) = (record(0, 1, &[0, ME]), image(&[(0, &socket.address)]));
+        let state = record(0, 1, &[0, ME]);
+        let image = image(&[(0, &socket.address)]);
         first.take(&image, &state);
         let fetchers = fetchers_with(keys());
         follow(&fetchers, &follower, &image, &state);
@@ -241,10 +253,12 @@ async fn failure_of_an_idle_partition_ends_with_a_response_that_leaves_it_out() 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deleted_partition_leaves_the_session() {
     let config = topic_config();
-    let (first, mut follower) = (Replica::new(0, 3, &config), Replica::new(ME, 3, &config));
+    let first = Replica::new(0, 3, &config);
+    let mut follower = Replica::new(ME, 3, &config);
     let served = Leader::new(first.partitions.clone());
     let socket = served.serve().await;
-    let (state, image) = (record(0, 1, &[0, ME]), image(&[(0, &socket.address)]));
+    let state = record(0, 1, &[0, ME]);
+    let image = image(&[(0, &socket.address)]);
     first.take(&image, &state);
     let fetchers = fetchers_with(keys());
     follow(&fetchers, &follower, &image, &state);
@@ -271,11 +285,13 @@ async fn deleted_partition_leaves_the_session() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_switches_to_next_leader_at_once_and_ignores_previous_one() {
     let config = topic_config();
-    let (first, second) = (Replica::new(0, 2, &config), Replica::new(2, 2, &config));
+    let first = Replica::new(0, 2, &config);
+    let second = Replica::new(2, 2, &config);
     let follower = Replica::new(ME, 2, &config);
-    let (served, served_next) =
-        (Leader::new(first.partitions.clone()), Leader::new(second.partitions.clone()));
-    let (socket, socket_next) = (served.serve().await, served_next.serve().await);
+    let served = Leader::new(first.partitions.clone());
+    let served_next = Leader::new(second.partitions.clone());
+    let socket = served.serve().await;
+    let socket_next = served_next.serve().await;
     let image = image(&[(0, &socket.address), (2, &socket_next.address)]);
     let fetchers = fetchers_with(keys());
     for turn in 0..10 {
@@ -313,7 +329,8 @@ async fn follower_switches_to_next_leader_at_once_and_ignores_previous_one() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lost_connection_is_opened_again_also_at_new_address() {
     let config = topic_config();
-    let (first, follower) = (Replica::new(0, 1, &config), Replica::new(ME, 1, &config));
+    let first = Replica::new(0, 1, &config);
+    let follower = Replica::new(ME, 1, &config);
     let served = Leader::new(first.partitions.clone());
     let mut socket = served.serve().await;
     let state = record(0, 1, &[0, ME]);
@@ -337,10 +354,12 @@ async fn lost_connection_is_opened_again_also_at_new_address() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn added_partition_does_not_wait_for_long_poll_of_others() {
     let config = topic_config();
-    let (first, follower) = (Replica::new(0, 2, &config), Replica::new(ME, 2, &config));
+    let first = Replica::new(0, 2, &config);
+    let follower = Replica::new(ME, 2, &config);
     let served = Leader::new(first.partitions.clone());
     let socket = served.serve().await;
-    let (state, image) = (record(0, 1, &[0, ME]), image(&[(0, &socket.address)]));
+    let state = record(0, 1, &[0, ME]);
+    let image = image(&[(0, &socket.address)]);
     first.take(&image, &state);
     follower.take(&image, &state);
     let fetchers = fetchers_with(keys());
@@ -363,10 +382,12 @@ async fn added_partition_does_not_wait_for_long_poll_of_others() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn idle_leader_is_polled_less_often_until_records_arrive() {
     let config = topic_config();
-    let (first, follower) = (Replica::new(0, 1, &config), Replica::new(ME, 1, &config));
+    let first = Replica::new(0, 1, &config);
+    let follower = Replica::new(ME, 1, &config);
     let served = Leader::new(first.partitions.clone());
     let socket = served.serve().await;
-    let (state, image) = (record(0, 1, &[0, ME]), image(&[(0, &socket.address)]));
+    let state = record(0, 1, &[0, ME]);
+    let image = image(&[(0, &socket.address)]);
     first.take(&image, &state);
     let fetchers = fetchers_with(ReplicationConfig { fetch_wait_max_ms: 1, ..keys() });
     follow(&fetchers, &follower, &image, &state);
@@ -383,11 +404,13 @@ async fn idle_leader_is_polled_less_often_until_records_arrive() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_restarts_at_log_start_of_leader_after_long_absence() {
     let config = topic_config();
-    let (first, follower) = (Replica::new(0, 1, &config), Replica::new(ME, 1, &config));
+    let first = Replica::new(0, 1, &config);
+    let follower = Replica::new(ME, 1, &config);
     fill(&follower.partitions[0], &[(1, 0)], 3);
     let served = Leader::new(first.partitions.clone());
     let socket = served.serve().await;
-    let (state, image) = (record(0, 1, &[0]), image(&[(0, &socket.address)]));
+    let state = record(0, 1, &[0]);
+    let image = image(&[(0, &socket.address)]);
     fill(&first.partitions[0], &[(1, 0)], 8);
     first.take(&image, &state);
     lead(&first.partitions[0], 1, &["a", "b", "c", "d"]);
@@ -408,7 +431,8 @@ async fn follower_restarts_at_log_start_of_leader_after_long_absence() {
 async fn empty_replica_that_begins_after_the_leader_copies_its_first_records_too() {
     for begin in [5, 50] {
         let config = topic_config();
-        let (first, follower) = (Replica::new(0, 1, &config), Replica::new(ME, 1, &config));
+        let first = Replica::new(0, 1, &config);
+        let follower = Replica::new(ME, 1, &config);
         fill(&first.partitions[0], &[(1, 0)], 8);
         // For example, its directory was deleted while the broker was away, and its high watermark was not.
         follower.partitions[0]
@@ -418,7 +442,8 @@ async fn empty_replica_that_begins_after_the_leader_copies_its_first_records_too
             .unwrap();
         let served = Leader::new(first.partitions.clone());
         let socket = served.serve().await;
-        let (state, image) = (record(0, 1, &[0]), image(&[(0, &socket.address)]));
+        let state = record(0, 1, &[0]);
+        let image = image(&[(0, &socket.address)]);
         first.take(&image, &state);
         let fetchers = fetchers_with(keys());
         follow(&fetchers, &follower, &image, &state);
@@ -431,7 +456,8 @@ async fn empty_replica_that_begins_after_the_leader_copies_its_first_records_too
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn with_flush_ack_follower_reports_only_synced_offsets() {
     let config = TopicConfig { flush_ack: true, ..topic_config() };
-    let (first, follower) = (Replica::new(0, 1, &config), Replica::new(ME, 1, &config));
+    let first = Replica::new(0, 1, &config);
+    let follower = Replica::new(ME, 1, &config);
     // The first records are not synced, as after a change of the topic's configuration.
     let lazy = TopicConfig { flush_ack: false, ..config.clone() };
     for replica in [&first, &follower] {
@@ -445,7 +471,8 @@ async fn with_flush_ack_follower_reports_only_synced_offsets() {
         assert!(log.recovery_point() >= at(offset), "{offset} is reported before it is synced");
     }));
     let socket = served.serve().await;
-    let (state, image) = (record(0, 1, &[0, ME]), image(&[(0, &socket.address)]));
+    let state = record(0, 1, &[0, ME]);
+    let image = image(&[(0, &socket.address)]);
     first.take(&image, &state);
     let fetchers = fetchers_with(keys());
     follow(&fetchers, &follower, &image, &state);
@@ -459,11 +486,13 @@ async fn with_flush_ack_follower_reports_only_synced_offsets() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn added_replica_is_copied_at_limited_rate_without_delaying_others() {
     let config = topic_config();
-    let (first, follower) = (Replica::new(0, 2, &config), Replica::new(ME, 2, &config));
+    let first = Replica::new(0, 2, &config);
+    let follower = Replica::new(ME, 2, &config);
     fill(&first.partitions[0], &[(1, 0)], 10);
     let served = Leader::new(first.partitions.clone());
     let socket = served.serve().await;
-    let (in_sync, image) = (record(0, 1, &[0, ME]), image(&[(0, &socket.address)]));
+    let in_sync = record(0, 1, &[0, ME]);
+    let image = image(&[(0, &socket.address)]);
     let added = Arc::new(PartitionImage { adding: vec![BrokerId(ME)], ..(*record(0, 1, &[0])).clone() });
     first.take(&image, &in_sync);
     follower.take(&image, &in_sync);
@@ -487,10 +516,12 @@ async fn added_replica_is_copied_at_limited_rate_without_delaying_others() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stopped_fetchers_send_no_requests() {
     let config = topic_config();
-    let (first, follower) = (Replica::new(0, 1, &config), Replica::new(ME, 1, &config));
+    let first = Replica::new(0, 1, &config);
+    let follower = Replica::new(ME, 1, &config);
     let served = Leader::new(first.partitions.clone());
     let socket = served.serve().await;
-    let (state, image) = (record(0, 1, &[0, ME]), image(&[(0, &socket.address)]));
+    let state = record(0, 1, &[0, ME]);
+    let image = image(&[(0, &socket.address)]);
     first.take(&image, &state);
     let fetchers = fetchers_with(keys());
     follow(&fetchers, &follower, &image, &state);
@@ -525,7 +556,8 @@ async fn appends_before_epoch_start_keep_their_order() {
     let flush_ack = Arc::new(TopicConfig { flush_ack: true, ..topic_config() });
     partition.log().update_config(flush_ack);
     let rules = Rules { min_insync_replicas: 1, lag_max: Duration::from_secs(30), followers_serve: false };
-    let (state, image) = (record(ME, 2, &[ME]), image(&[]));
+    let state = record(ME, 2, &[ME]);
+    let image = image(&[]);
     partition.apply(&Applied { state, image, me: replica.me, rules });
     let append = |value: &str| {
         let step = partition.append_as_leader(batch(0, 0, &[value]), Acks::LEADER, AppendOptions::default());
@@ -533,7 +565,10 @@ async fn appends_before_epoch_start_keep_their_order() {
         appended
     };
     // Callers may wait for the results in any order, or not wait.
-    let (first, second, third, last) = (append("a"), append("b"), append("c"), append("d"));
+    let first = append("a");
+    let second = append("b");
+    let third = append("c");
+    let last = append("d");
     drop(third);
     for (appended, offset) in [(last, 4), (second, 2), (first, 1)] {
         let info = in_time(appended).await.unwrap();

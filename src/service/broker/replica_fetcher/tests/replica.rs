@@ -71,7 +71,8 @@ impl Replica {
         let rules =
             Rules { min_insync_replicas: 1, lag_max: Duration::from_secs(30), followers_serve: false };
         for partition in &self.partitions {
-            let (state, image) = (Arc::clone(state), Arc::clone(image));
+            let state = Arc::clone(state);
+            let image = Arc::clone(image);
             partition.apply(&Applied { state, image, me: self.me, rules });
             partition.ready().wait_blocking().unwrap();
         }

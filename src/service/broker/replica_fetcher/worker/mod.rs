@@ -222,7 +222,8 @@ impl Worker {
     /// Returns `None` if the connection is not needed any more.
     async fn connect(&mut self, address: &Arc<str>) -> Option<Result<ReplicaConnection, ClientError>> {
         let timeout = CONNECT_MAX.min(self.shared.keys.socket_timeout);
-        let (to, client_id) = (Arc::clone(address), self.client_id.clone());
+        let to = Arc::clone(address);
+        let client_id = self.client_id.clone();
         let security = Arc::clone(&self.shared.security);
         let connecting = async move { ReplicaConnection::connect(&security, &to, &client_id, timeout).await };
         tokio::pin!(connecting);

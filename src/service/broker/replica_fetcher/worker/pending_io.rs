@@ -76,7 +76,8 @@ impl Worker {
             return;
         };
         part.failures += 1;
-        let (failures, epoch) = (part.failures, part.followed.epoch);
+        let failures = part.failures;
+        let epoch = part.followed.epoch;
         let name = partition.name();
         let is_final = matches!(failure, FetchFailure::CommittedDataMissing { .. });
         let repair = if is_final {

@@ -50,7 +50,8 @@ impl Reports {
     }
 
     fn drained(&self) -> Option<Problem> {
-        let (image, id) = (self.cx.image(), self.cx.id());
+        let image = self.cx.image();
+        let id = self.cx.id();
         let is_empty = || self.cx.replica_counts.lock().of(&image).get(&id).is_none_or(|count| *count == 0);
         if !(is_leaving(&image, id) && is_empty()) {
             return None;

@@ -110,7 +110,8 @@ fn fetch_of_another_leader_epoch_commits_nothing() {
     guarded(&[Mutation::L8NoEpochCheck], || {
         let mut leader = Replica::leading(&[1, 2]);
         leader.begin_epoch(1);
-        let (older, newer) = (leader.is_fetched_in(LeaderEpoch(0)), leader.is_fetched_in(LeaderEpoch(2)));
+        let older = leader.is_fetched_in(LeaderEpoch(0));
+        let newer = leader.is_fetched_in(LeaderEpoch(2));
         assert_eq!(leader.partition.log().high_watermark(), at(0));
         assert!(matches!(older, Err(PartitionError::FencedLeaderEpoch { .. })), "{older:?}");
         assert!(matches!(newer, Err(PartitionError::UnknownLeaderEpoch { .. })), "{newer:?}");

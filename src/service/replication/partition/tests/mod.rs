@@ -61,7 +61,8 @@ impl Replica {
     /// Applies the current image.
     pub(super) fn apply(&self) {
         let image = Arc::new(self.world.image.clone());
-        let (state, me) = (Arc::clone(self.world.state()), self.world.me(1));
+        let state = Arc::clone(self.world.state());
+        let me = self.world.me(1);
         self.partition.apply(&Applied { state, image, me, rules: rules(1) });
     }
 

@@ -68,7 +68,8 @@ impl World {
             return Err(format!("a transaction does not end: {one:?}"));
         }
         for partition in &mut self.data {
-            let (stable, end) = (partition.last_stable_offset(), partition.log.end());
+            let stable = partition.last_stable_offset();
+            let end = partition.log.end();
             if stable != end {
                 let index = partition.index;
                 return Err(format!("partition {index}: the last stable offset stays at {stable} of {end}"));

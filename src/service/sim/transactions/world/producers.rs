@@ -24,7 +24,8 @@ impl World {
         }
         let Some((place, request)) = this.request() else { return };
         this.attempt += 1;
-        let (attempt, lane) = (this.attempt, (!this.is_new).then_some((client as u64, place)));
+        let attempt = this.attempt;
+        let lane = (!this.is_new).then_some((client as u64, place));
         if this.steps.front() == Some(&Step::End) && this.commits {
             self.checker.commits(this.transaction, this.producer);
         }
@@ -46,7 +47,9 @@ impl World {
         this.attempt += 1;
         let step = this.steps.front().copied();
         let after = this.answered(response);
-        let (slot, transaction, producer) = (this.slot, this.transaction, this.producer);
+        let slot = this.slot;
+        let transaction = this.transaction;
+        let producer = this.producer;
         if let Response::Code(ErrorCode::ProducerFenced) = response
             && let (Some(Step::Init { .. }), Some(first)) = (step, this.first)
         {
@@ -93,7 +96,8 @@ impl World {
     fn begin_any(&mut self, client: usize) {
         let count = self.random.between(1, 5);
         let partitions: Vec<i32> = (0..count).map(|_| i32::try_from(self.random.below(3)).unwrap()).collect();
-        let (has_offsets, commits) = (self.random.chance(50), self.random.chance(75));
+        let has_offsets = self.random.chance(50);
+        let commits = self.random.chance(75);
         self.begin(client, &partitions, has_offsets, commits);
     }
 
@@ -107,7 +111,8 @@ impl World {
             by_partition.entry(*partition).or_default().push(*record);
         }
         let this = &mut self.clients[client];
-        let (slot, fate) = (this.slot, TransactionOutcome::Absent);
+        let slot = this.slot;
+        let fate = TransactionOutcome::Absent;
         let expected = Expected { slot, fate, records: by_partition, has_offsets };
         self.checker.transactions.insert(transaction, expected);
         this.begin(transaction, &records, has_offsets, commits);

@@ -27,7 +27,8 @@ impl Log {
             return;
         }
         let Some(only_job) = segment.begin_read_ahead() else { return };
-        let (log, segment) = (Arc::clone(self), Arc::clone(segment));
+        let log = Arc::clone(self);
+        let segment = Arc::clone(segment);
         self.log_dir().storage.run(Work::ReadAhead, move || {
             log.open_to_send(&segment);
             log.read_and_drop(cursor, end, bytes);

@@ -151,7 +151,8 @@ impl Log {
                 // Deleted meanwhile: the next attempt sees the new list.
                 Err(error) if error.kind() == ErrorKind::NotFound && !self.has_segment(&segment) => Ok(()),
                 Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::InvalidData) => {
-                    let (offset, reason) = (segment.base_offset(), error.to_string().into());
+                    let offset = segment.base_offset();
+                    let reason = error.to_string().into();
                     Err(self.mark_damaged(&segment, Damage { position: 0, offset, reason }))
                 }
                 Err(error) => Err(self.log_dir().write_error("open of a segment", error).into()),
@@ -224,7 +225,8 @@ impl Log {
         index: &OffsetIndex,
         times: &[TimeEntry],
     ) -> io::Result<()> {
-        let (directory, log_dir) = (self.directory(), self.log_dir());
+        let directory = self.directory();
+        let log_dir = self.log_dir();
         log_dir.volume.write_unless_full(&SegmentFile::Index.path(&directory, base), &index.encode())?;
         log_dir.volume.write_unless_full(&SegmentFile::TimeIndex.path(&directory, base), &encode_times(times))
     }
@@ -262,7 +264,8 @@ impl Log {
         if !self.is_recovered() {
             return Err(BlockingIo::Open);
         }
-        let (start, log_end) = (self.log_start_offset(), self.log_end_offset());
+        let start = self.log_start_offset();
+        let log_end = self.log_end_offset();
         if from < start.get() || from > log_end.get() {
             let error = ReadError::OffsetOutOfRange { offset: from, start, end: log_end };
             return Err(BlockingIo::Failed(error));

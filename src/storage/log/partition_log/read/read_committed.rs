@@ -108,7 +108,8 @@ impl Log {
         from: Offset,
         to: Offset,
     ) -> MaybeFuture<Result<Vec<AbortedTransaction>, ReadError>> {
-        let (from, to) = (from.get(), to.get());
+        let from = from.get();
+        let to = to.get();
         match self.aborted_now(from, to) {
             Ok(found) => MaybeFuture::Ready(Ok(found)),
             Err(_) => self.when_open(Work::Read, move |log| log.retry(|| log.aborted_now(from, to))),

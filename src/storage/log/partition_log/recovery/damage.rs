@@ -145,7 +145,8 @@ impl Log {
 
     /// Fails if the log ends at `end`, before records that it had. Records before the log start offset do not count.
     pub(super) fn check_end(&self, end: i64) -> Result<(), Unusable> {
-        let (end, known) = (end.max(self.log_start_offset().get()), self.known_end());
+        let end = end.max(self.log_start_offset().get());
+        let known = self.known_end();
         if end < known {
             return Err(Unusable::EndMissing { end: offset(end), known: offset(known) });
         }

@@ -62,7 +62,9 @@ fn holes_of(
     mut epoch: i32,
     holes: &mut Vec<Hole>,
 ) -> io::Result<i32> {
-    let (mut at, mut next, mut present) = (0, base, 0);
+    let mut at = 0;
+    let mut next = base;
+    let mut present = 0;
     let hole = |at: usize, end: usize, from: i64, to: i64, epoch: i32| Hole {
         segment: offset(base),
         position: at as u64,
@@ -103,7 +105,8 @@ pub fn repair_holes(volume: &Arc<Volume>, partition: &str, holes: &[Hole]) -> io
         // An empty file with the mode of the old one.
         volume.copy_start(&volume.root().join(&path), &repaired, 0)?;
         let output = volume.create_file(&repaired)?;
-        let (mut from, mut end) = (0, 0);
+        let mut from = 0;
+        let mut end = 0;
         for hole in of_segment {
             let position = usize::try_from(hole.position).unwrap_or(usize::MAX);
             copy(&map, from..position, &output, &mut end)?;

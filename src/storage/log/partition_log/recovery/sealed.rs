@@ -16,7 +16,8 @@ use crate::sys::Volume;
 
 /// The first `count` of the segments at `bases`, closed. Each ends where the next begins.
 pub(super) fn sealed_before(log: &Log, bases: &[i64], count: usize) -> io::Result<Vec<Arc<Segment>>> {
-    let (directory, volume) = (log.directory(), &log.log_dir().volume);
+    let directory = log.directory();
+    let volume = &log.log_dir().volume;
     let ends = bases.iter().skip(1);
     let mut segments = Vec::with_capacity(count + 1);
     for (base, end) in bases.iter().zip(ends).take(count) {
@@ -32,7 +33,8 @@ pub(super) fn sealed_before(log: &Log, bases: &[i64], count: usize) -> io::Resul
 /// reflinks, an adopted log has the same files as the old directory ([`crate::log::adopt`]). If a broker uses that directory again, it appends to
 /// the last one of them.
 pub(super) fn remove_foreign_batches(log: &Log, base: i64, end: i64) -> io::Result<()> {
-    let (directory, volume) = (log.directory(), &log.log_dir().volume);
+    let directory = log.directory();
+    let volume = &log.log_dir().volume;
     let path = SegmentFile::Log.path(&directory, base);
     let is_last_shared =
         volume.is_hard_linked(&path)? && !volume.is_hard_linked(&SegmentFile::Log.path(&directory, end))?;

@@ -121,7 +121,8 @@ impl Log {
     /// Records the damage in the segment. The record ends when the segment is removed.
     pub(in crate::log) fn mark_damaged(&self, segment: &Segment, damage: Damage) -> ReadError {
         let error = damage.error(segment);
-        let (from, until) = (damage.offset, segment.end_offset());
+        let from = damage.offset;
+        let until = segment.end_offset();
         if segment.set_damage(damage) {
             error!(partition = %self.partition(), from, until, %error, "records are damaged and not served");
             self.log_dir().damaged.lock().insert(self.partition().clone());

@@ -226,9 +226,11 @@ impl Log {
 
 /// The job that extends the active file ahead of time.
 fn extension(log: &Arc<Log>, writer: &Writer, config: &TopicConfig) -> impl FnOnce() + Send + use<> {
-    let (segment, position, capacity) =
-        (Arc::clone(&writer.segment), writer.end.position, config.segment_bytes);
-    let (log, preallocate) = (Arc::clone(log), config.preallocate);
+    let segment = Arc::clone(&writer.segment);
+    let position = writer.end.position;
+    let capacity = config.segment_bytes;
+    let log = Arc::clone(log);
+    let preallocate = config.preallocate;
     move || {
         let log_dir = log.log_dir();
         if position > LARGE_BYTES && writes_wait_for_disk() {

@@ -148,7 +148,8 @@ impl Incoming {
             self.batches.front().filter(|(first, _)| !knew_end && first.base_offset != end)
         {
             // The records were fetched from an end that recovery did not find: this is no gap of the leader's log.
-            let (expected, got) = (offset(end), offset(first.base_offset));
+            let expected = offset(end);
+            let got = offset(first.base_offset);
             return Err(AppendError::NotContiguous { expected, got });
         }
         while let Some((header, bytes)) = self.batches.pop_front() {
@@ -185,7 +186,8 @@ fn write(
 /// Prepares the log for a batch that does not begin at the log's end, or refuses the batch.
 fn admit_offset(log: &Arc<Log>, state: &mut WriterState, header: &BatchHeader) -> Result<(), AppendError> {
     let writer = log.writer(state)?;
-    let (end, segment) = (writer.end.offset, writer.segment.base_offset());
+    let end = writer.end.offset;
+    let segment = writer.segment.base_offset();
     if header.base_offset > end {
         note_gap(log)?;
         // Offsets in a segment are stored relative to its first one (`LogSegment.canConvertToRelativeOffset`).
@@ -195,7 +197,8 @@ fn admit_offset(log: &Arc<Log>, state: &mut WriterState, header: &BatchHeader) -
     } else if header.base_offset < end {
         let is_empty = log.log_start_offset().get() == end;
         if !is_empty || header.last_offset() < end {
-            let (expected, got) = (offset(end), offset(header.base_offset));
+            let expected = offset(end);
+            let got = offset(header.base_offset);
             return Err(AppendError::NotContiguous { expected, got });
         }
         log.begin_within(state, header.base_offset)?;

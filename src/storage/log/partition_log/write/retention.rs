@@ -49,7 +49,8 @@ impl Log {
         self.submit(move |log, state| {
             log.writer(state)?;
             if before > log.high_watermark() {
-                let (start, end) = (log.log_start_offset(), log.high_watermark());
+                let start = log.log_start_offset();
+                let end = log.high_watermark();
                 return Err(ReadError::OffsetOutOfRange { offset: before.get(), start, end });
             }
             if before > log.log_start_offset() {
@@ -272,7 +273,8 @@ impl Log {
         if !times.is_empty() || segment.size_bytes() == 0 {
             return Some(times);
         }
-        let (base, (end_offset, end_position)) = (segment.base_offset(), segment.tail());
+        let base = segment.base_offset();
+        let (end_offset, end_position) = segment.tail();
         let _no_swap = self.swapping.read();
         if segment.is_replaced() {
             return None;

@@ -259,7 +259,8 @@ impl Log {
 
     /// Replaces the file of a segment by a copy that ends at `position`. Readers keep the old file.
     fn cut_copy(&self, permit: &Permit, segment: &Segment, position: u32) -> io::Result<Arc<DataFile>> {
-        let (directory, volume) = (self.directory(), &self.log_dir().volume);
+        let directory = self.directory();
+        let volume = &self.log_dir().volume;
         let path = SegmentFile::Log.path(&directory, segment.base_offset());
         gate::cut_copy(permit, volume, &path, position)?;
         // ORDER: the name is synced before the epochs are cut, and before the copy gets records.

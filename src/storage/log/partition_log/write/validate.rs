@@ -61,7 +61,8 @@ pub(super) fn read_header(batch: &ProducedBatch) -> Result<BatchHeader, AppendEr
         BatchError::BadCount { .. } => invalid("record count and last offset delta disagree"),
         error => AppendError::Corrupt(error),
     })?;
-    let (have, need) = (batch.bytes.len(), header.size_bytes());
+    let have = batch.bytes.len();
+    let need = header.size_bytes();
     match have.cmp(&need) {
         Ordering::Less => Err(AppendError::Corrupt(BatchError::Truncated { have, need })),
         Ordering::Greater => Err(invalid(NOT_ONE_BATCH)),

@@ -46,7 +46,8 @@ pub type Pair<'a> = (&'a str, Option<&'a str>);
 /// A batch of keys and values, all at `timestamp`.
 pub fn keyed(mut builder: BatchBuilder, timestamp: i64, pairs: &[Pair<'_>]) -> Bytes {
     for (key, value) in pairs {
-        let (key, value) = (Some(key.as_bytes()), value.map(str::as_bytes));
+        let key = Some(key.as_bytes());
+        let value = value.map(str::as_bytes);
         builder.push(NewRecord { timestamp, key, value, headers: &[] }).unwrap();
     }
     builder.build()
@@ -82,7 +83,9 @@ pub fn clean(fixture: &Fixture) -> Cleaned {
 /// All batches of the log, as returned to a consumer.
 pub fn batches(log: &Arc<Log>) -> Vec<(BatchHeader, Bytes)> {
     let end = log.log_end_offset();
-    let (mut next, mut cursor, mut all) = (log.log_start_offset(), None, Vec::new());
+    let mut next = log.log_start_offset();
+    let mut cursor = None;
+    let mut all = Vec::new();
     while next < end {
         let options = ReadOptions { max_bytes: 700, min_one_batch: true, end, cursor };
         let read = log.read(next, options).wait_blocking().unwrap();

@@ -140,7 +140,8 @@ fn small_append_that_did_not_finish_is_no_damage_whatever_part_of_it_was_stored(
     let mut fixture = Fixture::in_memory();
     let (log, ends) = committed(&fixture);
     append_ok(&log, batch(NOW, &[b"never acknowledged"]));
-    let (start, end) = (ends[9] as usize, log.size_bytes() as usize);
+    let start = ends[9] as usize;
+    let end = log.size_bytes() as usize;
     drop(log);
     fixture.crash();
     let whole = fs::read(fixture.file(LOG)).unwrap();

@@ -41,7 +41,8 @@ fn segment(fixture: &Fixture, base: i64) -> PathBuf {
 /// Reads like a consumer, from `from` until an error or the end. Panics if a value is wrong or a record is skipped. Returns the next offset
 /// and the error.
 fn read_from(log: &Arc<Log>, from: i64) -> (i64, Option<ReadError>) {
-    let (mut next, mut cursor) = (from, None);
+    let mut next = from;
+    let mut cursor = None;
     while next < log.log_end_offset().get() {
         let options = ReadOptions { max_bytes: 800, min_one_batch: true, end: log.log_end_offset(), cursor };
         let read = match log.read(at(next), options).wait_blocking() {

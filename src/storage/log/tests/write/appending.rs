@@ -324,7 +324,8 @@ fn append_with_flush_ack_returns_after_sync() {
         assert_eq!(log.recovery_point(), at(i + 1));
     }
     let calls = std::sync::Arc::new(parking_lot::Mutex::new(Vec::new()));
-    let (sink, weak_log) = (std::sync::Arc::clone(&calls), std::sync::Arc::downgrade(&log));
+    let sink = std::sync::Arc::clone(&calls);
+    let weak_log = std::sync::Arc::downgrade(&log);
     log.on_append(move |end, bytes| {
         let synced = weak_log.upgrade().unwrap().recovery_point();
         sink.lock().push((end, synced, bytes > 0));

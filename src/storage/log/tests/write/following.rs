@@ -204,7 +204,8 @@ fn crashed(steps: u64, work: impl Fn(&Arc<Log>) -> bool) -> (Fixture, Arc<Log>, 
 }
 
 fn is_sound(log: &Arc<Log>, steps: u64) {
-    let (start, end) = (log.log_start_offset(), log.log_end_offset());
+    let start = log.log_start_offset();
+    let end = log.log_end_offset();
     assert!(start <= log.high_watermark() && log.high_watermark() <= end, "after {steps} steps");
     // The epochs match the records in the log.
     for record in consume(log, start.get(), end.get(), 1 << 20) {

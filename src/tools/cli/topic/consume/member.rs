@@ -268,7 +268,8 @@ fn ranges<'m>(
     let mut ranges: BTreeMap<&str, Partitions> = BTreeMap::new();
     for (topic, mut members) in readers {
         members.sort_unstable();
-        let (count, mut partitions) = (counts.get(&topic).copied().unwrap_or_default(), 0..);
+        let count = counts.get(&topic).copied().unwrap_or_default();
+        let mut partitions = 0..;
         for (place, member) in members.iter().enumerate() {
             let share = count / members.len() + usize::from(place < count % members.len());
             let range = partitions.by_ref().take(share).collect();

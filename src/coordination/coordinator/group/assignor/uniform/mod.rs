@@ -93,7 +93,8 @@ impl Taken {
 /// to the first members.
 fn quotas(owned: &[Vec<PartitionPos>], partitions: usize) -> Vec<usize> {
     let members = owned.len().max(1);
-    let (least, mut extra) = (partitions / members, partitions % members);
+    let least = partitions / members;
+    let mut extra = partitions % members;
     let mut quotas = vec![least; owned.len()];
     for would_lose in [true, false] {
         for (quota, owned) in quotas.iter_mut().zip(owned) {

@@ -326,7 +326,8 @@ impl Model {
             }
         }
         if let Some(why) = why {
-            let (kind, described) = (self.kind(), self.world.described());
+            let kind = self.kind();
+            let described = self.world.described();
             panic!("{why}\n{kind:?}\n{described:#?}\n{:#?}", self.world.described_classic());
         }
     }

@@ -285,12 +285,14 @@ fn consumer(record: ConsumerRecord) -> Record {
 }
 
 fn share(name: &str) -> ShareRecord {
-    let (member, partitions) = ("m".into(), [(id(1), [0, 2].into())].into());
+    let member = "m".into();
+    let partitions = [(id(1), [0, 2].into())].into();
     match name {
         "group" => ShareRecord::Group(Some(ShareGroupValue { epoch: 4, metadata_hash: -7 })),
         "group-gone" => ShareRecord::Group(None),
         "member" => {
-            let (rack, topic_names) = (Some("r".into()), vec!["t".into()]);
+            let rack = Some("r".into());
+            let topic_names = vec!["t".into()];
             ShareRecord::Member(
                 member,
                 Some(ShareMemberValue { rack, client_id: "c".into(), client_host: "/h".into(), topic_names }),

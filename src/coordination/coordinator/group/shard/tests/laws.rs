@@ -344,7 +344,8 @@ impl Model {
         let names: Vec<Name> = replayed.groups().keys().cloned().collect();
         let mut lived = lived;
         for name in names {
-            let (ours, theirs) = (describe(&mut lived, world, &name), describe(&mut replayed, world, &name));
+            let ours = describe(&mut lived, world, &name);
+            let theirs = describe(&mut replayed, world, &name);
             assert_eq!(theirs, ours, "{name}");
         }
         world.shard = lived;

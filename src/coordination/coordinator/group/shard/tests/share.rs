@@ -20,7 +20,9 @@ const FAILED: Result<(), ErrorCode> = Err(ErrorCode::CoordinatorNotAvailable);
 impl World {
     /// A full heartbeat of a member of group `g`, which reads `t`.
     fn beat(&mut self, member: &str, epoch: i32) -> ConsumerGroupHeartbeatResponse {
-        let (group, member, topic_names) = ("g".into(), member.into(), Some(vec!["t".into()]));
+        let group = "g".into();
+        let member = member.into();
+        let topic_names = Some(vec!["t".into()]);
         self.ask(ShareGroupHeartbeat { group, member, epoch, topic_names, ..ShareGroupHeartbeat::default() })
     }
 

@@ -182,7 +182,8 @@ fn marker_of_a_replaced_coordinator_does_not_end_the_next_transaction() {
 
 #[test]
 fn newest_record_wins_whatever_the_order_of_the_markers() {
-    let (first, second) = (producer(1, 0), producer(2, 0));
+    let first = producer(1, 0);
+    let second = producer(2, 0);
     let mut world = World::default();
     world.commit_in_transaction(first, commit_of("g", 10));
     world.commit(commit_of("g", 20));

@@ -282,7 +282,8 @@ fn commits(of: &Arguments<'_>) -> Result<Vec<CommitTopic>, String> {
     for word in of.list("offsets") {
         let (place, offset) = word.rsplit_once(':').ok_or("offsets=<topic>/<n>:<offset>")?;
         let (topic, index) = place.rsplit_once('/').ok_or("offsets=<topic>/<n>:<offset>")?;
-        let (index, offset) = (number(index)?, number(offset)?);
+        let index = number(index)?;
+        let offset = number(offset)?;
         let commit = CommitPartition { index, offset, leader_epoch, metadata: Some(metadata.clone()) };
         topics.entry(topic).or_default().push(commit);
     }
