@@ -508,7 +508,10 @@ async fn damaged_records_that_were_found_are_not_served_and_are_restored_from_an
         let leader = partition(&mut peer, &name).await.leader_id.0;
         let mut leader = trio.peer(usize::try_from(leader).ok()?).await;
         let read = fetch(&mut leader, &name, 0, next).await;
-        for read in values_of(read.records.as_ref()).iter().filter(|_| read.error_code == 0) {
+        if read.error_code != 0 {
+            return None;
+        }
+        for read in &values_of(read.records.as_ref()) {
             if *read == value(next) {
                 next += 1;
             } else {

@@ -95,9 +95,10 @@ fn advance(unread: &mut VecDeque<(i32, i64)>, mut frame: Bytes) -> usize {
     let mut bytes = 0;
     for partition in response.responses.iter().flat_map(|topic| &topic.partitions) {
         // A broker that has just started may not lead yet.
-        let Some(records) = partition.records.as_ref().filter(|_| partition.error_code == 0) else {
+        if partition.error_code != 0 {
             continue;
-        };
+        }
+        let Some(records) = &partition.records else { continue };
         let mut next = None;
         // Kafka ends the records with a part of a batch.
         for (header, batch) in batch::split(records).map_while(Result::ok) {

@@ -136,7 +136,7 @@ impl<'a> Diff<'a> {
 
     /// The value of a key that the request sets to another value than before.
     fn new_value(self, name: &str) -> Option<&'a String> {
-        self.after.get(name).filter(|_| self.changes(name))
+        if self.changes(name) { self.after.get(name) } else { None }
     }
 }
 
@@ -284,7 +284,7 @@ fn unknown(owner: Owner, name: &str) -> AlterError {
     if is_broker && key_of_listener(name).is_some() {
         return AlterError::read_only(name);
     }
-    if let Some(hint) = why_ignored(name).filter(|_| is_broker) {
+    if is_broker && let Some(hint) = why_ignored(name) {
         return AlterError::refused(name, hint);
     }
     AlterError::Config(owner.unknown_key_message() + name)

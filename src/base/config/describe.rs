@@ -222,7 +222,7 @@ fn joined<T>(entries: &[T], text: impl Fn(&T) -> String) -> String {
 fn row(key: &'static Key, value: Option<String>, source: ConfigSource, synonyms: Vec<Synonym>) -> ConfigRow {
     ConfigRow {
         name: key.name,
-        value: value.filter(|_| !key.sensitive()),
+        value: if key.sensitive() { None } else { value },
         read_only: key.update == Update::ReadOnly,
         source,
         sensitive: key.sensitive(),

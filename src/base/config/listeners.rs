@@ -318,7 +318,10 @@ fn inter_broker(
     let help = format!("advertised are {}", names.join(", "));
     let Some(name) = settings.text(by_name) else {
         if !settings.is_set_by_user(by_protocol) {
-            let first = advertised.first().filter(|_| !names.contains(&"PLAINTEXT"))?;
+            if names.contains(&"PLAINTEXT") {
+                return None;
+            }
+            let first = advertised.first()?;
             return Some((first.name.clone(), protocol_of(&first.name)));
         }
         let protocol = SecurityProtocol::named(&settings.text(by_protocol)?.to_ascii_uppercase())?;

@@ -140,7 +140,10 @@ impl<'a> Execution<'a> {
     fn run_put(&mut self, request: PbPutRequest) -> PbPutResponse {
         let before = self.live(&request.key);
         let key = before.map(|(version, _)| Arc::clone(&version.key));
-        let prev_kv = before.filter(|_| request.prev_kv).map(|(version, live)| key_value(version, live));
+        let prev_kv = match before {
+            Some((version, live)) if request.prev_kv => Some(key_value(version, live)),
+            _ => None,
+        };
         let (create_revision, version) =
             before.map_or((self.next, 1), |(_, live)| (live.create_revision, live.version + 1));
         let value = match before {

@@ -67,7 +67,9 @@ pub async fn apply_plan(
             hold_back_dependents(&mut plan.changes, sent);
         }
     }
-    if let Some(error) = not_stored.filter(|_| !edits.is_empty()) {
+    if let Some(error) = not_stored
+        && !edits.is_empty()
+    {
         plan.notes.push(format!("--prune will not know of all these changes: {error}"));
     }
 }

@@ -250,9 +250,12 @@ fn unquote_numbers(value: &mut Value) {
     match value {
         Value::Object(fields) => {
             for (name, field) in fields {
-                match field.as_str().filter(|_| is_number(name)).and_then(|text| text.parse().ok()) {
-                    Some(number) => *field = Value::Number(number),
-                    None => unquote_numbers(field),
+                if is_number(name)
+                    && let Some(number) = field.as_str().and_then(|text| text.parse().ok())
+                {
+                    *field = Value::Number(number);
+                } else {
+                    unquote_numbers(field);
                 }
             }
         }

@@ -261,11 +261,11 @@ impl Plan {
         self.changes.retain(|change| {
             let is_denial =
                 matches!(&change.step, Step::DeleteAcl((_, entry)) if entry.permission == Permission::Deny);
-            let other = owners.other_listing(&change.subject, owner).filter(|_| is_denial);
-            notes.extend(
-                other.map(|other| format!("{} stays: the files of owner {other} list it", change.subject)),
-            );
-            other.is_none()
+            if is_denial && let Some(other) = owners.other_listing(&change.subject, owner) {
+                notes.push(format!("{} stays: the files of owner {other} list it", change.subject));
+                return false;
+            }
+            true
         });
     }
 

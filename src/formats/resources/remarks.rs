@@ -26,9 +26,8 @@ pub(super) fn kept_by_users(plan: &Plan, wanted: &Desired, present: &Current) ->
             ));
         }
         let other_login = name.strip_prefix("CN=").map_or_else(|| format!("CN={name}"), str::to_owned);
-        if let Some(rules) = rules
-            .get(&Principal::user(&other_login).to_string())
-            .filter(|_| !wanted.described_users.contains(&other_login))
+        if !wanted.described_users.contains(&other_login)
+            && let Some(rules) = rules.get(&Principal::user(&other_login).to_string())
         {
             notes.push(format!(
                 "user {other_login} keeps its ACLs: the file has another type of authentication: {}",
@@ -36,7 +35,7 @@ pub(super) fn kept_by_users(plan: &Plan, wanted: &Desired, present: &Current) ->
             ));
         }
         let entity = QuotaEntity { user: Some(QuotaName::Is(name.clone())), ..QuotaEntity::default() };
-        let quotas = present.quotas.get(&entity).filter(|_| !wanted.quotas.contains_key(&entity));
+        let quotas = if wanted.quotas.contains_key(&entity) { None } else { present.quotas.get(&entity) };
         let quotas = quotas.into_iter().flat_map(BTreeMap::keys);
         let quotas: Vec<_> =
             quotas.filter(|name| !removed.contains(&subject::quota(&entity, name))).collect();
@@ -67,8 +66,9 @@ pub(super) fn without_spare_replicas(wanted: &Desired, present: &Current) -> Vec
         let before = existing.and_then(|topic| Some((fewest_replicas(topic)?, topic.min_in_sync?)));
         let after =
             replicas_after(topic, existing, present).zip(min_in_sync_after(topic, existing, wanted, present));
-        if let Some(warning) =
-            after.filter(|_| after != before).and_then(|(replicas, min)| min_isr_warning(replicas, min))
+        if after != before
+            && let Some((replicas, min)) = after
+            && let Some(warning) = min_isr_warning(replicas, min)
         {
             topics.entry(warning).or_default().push(name);
         }

@@ -219,7 +219,7 @@ impl<S: Sink> TopicReader<S> {
         for ((header, batch), state) in
             batches.iter().zip(states).filter(|((it, _), _)| it.next_offset() > next)
         {
-            let mark = state.filter(|_| S::MARKS_TRANSACTIONS);
+            let mark = if S::MARKS_TRANSACTIONS { state } else { None };
             self.needs_aborted |= mark == Some(TransactionState::Unknown);
             if self.sink.is_full() || mark == Some(TransactionState::Unknown) {
                 return Ok(());

@@ -32,9 +32,12 @@ impl RequestContext {
     /// Fails if the client is anonymous or authenticated with a token, or if the broker has no key.
     fn token_user(&self) -> Result<(String, &Secret), ErrorCode> {
         let login = &self.connection.login;
-        let principal = login.principal().filter(|principal| **principal != Principal::anonymous());
-        let principal = principal.filter(|_| !login.is_by_token());
-        let user = principal.ok_or(ErrorCode::DelegationTokenRequestNotAllowed)?.name().to_owned();
+        let user = match login.principal() {
+            Some(principal) if *principal != Principal::anonymous() && !login.is_by_token() => {
+                principal.name().to_owned()
+            }
+            _ => return Err(ErrorCode::DelegationTokenRequestNotAllowed),
+        };
         let key = self.broker.broker_config().token_secret_key.as_ref();
         Ok((user, key.ok_or(ErrorCode::DelegationTokenAuthDisabled)?))
     }

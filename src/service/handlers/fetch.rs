@@ -79,7 +79,7 @@ impl RawApi for FetchRequest {
             return Ok(Reply::Ready(Ok(encode(&context, &body))));
         }
         // Followers may read every topic.
-        let permissions = permissions.filter(|_| params.follower.is_none());
+        let permissions = if params.follower.is_some() { None } else { permissions };
         let mut session = match context.broker.fetches.sessions.begin(session, partitions, &forgotten, now) {
             Ok(session) => session,
             Err(error) => {

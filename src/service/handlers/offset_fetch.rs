@@ -47,7 +47,9 @@ async fn ask(broker: &Broker, access: &Access, version: i16, mut fetch: Fetch) -
     let image = broker.image();
     let allowed = access.group(Operation::Describe, &fetch.group);
     let mut refused = Vec::new();
-    for topics in fetch.topics.iter_mut().filter(|_| allowed.is_ok()) {
+    if allowed.is_ok()
+        && let Some(topics) = &mut fetch.topics
+    {
         let is_denied =
             |topic: &mut Topic| access.topic_or_id(Operation::Describe, &topic.name, topic.id).is_err();
         let denied = topics.extract_if(.., is_denied);

@@ -109,7 +109,10 @@ async fn describe(
     let mut topics = Vec::new();
     for (name, indexes) in asked.topics.unwrap_or_else(all) {
         let allowed = access.topic(Operation::Describe, &name);
-        let id = image.topic(&name).filter(|_| allowed.is_ok()).map_or(TopicId::ZERO, |topic| topic.id);
+        let id = match image.topic(&name) {
+            Some(topic) if allowed.is_ok() => topic.id,
+            _ => TopicId::ZERO,
+        };
         let unread =
             |index| StartOffset { index, error: allowed.err().unwrap_or_default(), ..StartOffset::default() };
         topics.push(OffsetsOfTopic { name, id, partitions: indexes.into_iter().map(unread).collect() });
@@ -137,7 +140,9 @@ async fn look_up(broker: &Broker, group: &Name, initialized: &Partitions, topics
     for (((partition, place), summary), (topic, _)) in places.into_iter().zip(summaries).zip(questions) {
         (place.offset, place.leader_epoch, place.error) =
             (summary.start_offset, summary.leader_epoch, summary.error);
-        if let Some(range) = ranges.get(&partition).filter(|_| summary.start_offset != NO_START) {
+        if summary.start_offset != NO_START
+            && let Some(range) = ranges.get(&partition)
+        {
             place.lag = (range.end - summary.start_offset).saturating_sub(summary.finished.into()).max(0);
             // The summary does not tell which of the finished records are still in the log.
             if summary.start_offset < range.start {

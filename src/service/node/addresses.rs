@@ -85,7 +85,7 @@ pub async fn check(cx: Arc<BrokerContext>, stop: CancellationToken) {
             let Some(failed) = stop.run_until_cancelled(first_failure(&endpoints)).await else { return };
             let refused = failed.as_ref().filter(|(_, error)| matches!(error, ConnectError::Refused(_)));
             refusals = if refused.is_some() { refusals + 1 } else { 0 };
-            let reported = refused.filter(|_| refusals >= REFUSALS_REPORTED);
+            let reported = if refusals >= REFUSALS_REPORTED { refused } else { None };
             let problem = reported.map(|(endpoint, _)| (1, refusal(endpoint)));
             cx.health.set_problem(ProblemKind::AddressRefused, problem);
             accepted = if failed.is_none() { endpoints.clone() } else { Vec::new() };

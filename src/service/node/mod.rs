@@ -231,7 +231,9 @@ async fn open_log_dirs(
     task::spawn_blocking(move || {
         let keys = config.broker();
         compression::set_memory(MemoryPool::Decompression.of(keys.memory_limit_bytes));
-        if let Some(pod) = keys.pod.as_ref().filter(|_| !keys.accept_moved) {
+        if !keys.accept_moved
+            && let Some(pod) = &keys.pod
+        {
             LogDirs::check_pod(&keys.log_dirs, pod)?;
         }
         let log_dirs = LogDirs::open(options::log_dirs(&config, node_id, &clock))?;

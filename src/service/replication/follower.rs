@@ -36,7 +36,11 @@ pub fn position(log: &impl EpochLog) -> FetchPosition {
 /// this cannot happen: the leader has begun its epoch, and no follower fetches in it with records of a later epoch (rule F7).
 #[inline]
 pub fn divergence(leader: &impl EpochLog, from: FetchPosition) -> Option<(LeaderEpoch, Offset)> {
-    let last = from.last_fetched_epoch.filter(|_| !mutated(Mutation::L10NoDivergence))?;
+    if mutated(Mutation::L10NoDivergence) {
+        return None;
+    }
+
+    let last = from.last_fetched_epoch?;
     let (epoch, end) = leader
         .end_offset_for(last)
         .unwrap_or_else(|| (leader.latest_epoch().unwrap_or(LeaderEpoch(-1)), leader.log_end()));

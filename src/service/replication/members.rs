@@ -93,9 +93,9 @@ pub fn next_elr(
         return Vec::new();
     }
     let in_isr: BTreeSet<BrokerId> = isr.iter().map(|entry| entry.id).collect();
-    let left = before.isr.iter().filter(|_| !mutated(Mutation::U2NoElr));
+    let left = if mutated(Mutation::U2NoElr) { &[] } else { &before.isr[..] };
     let mut elr: Vec<ReplicaEntry> = Vec::new();
-    for entry in left.chain(&before.elr) {
+    for entry in left.iter().chain(&before.elr) {
         let known = elr.iter().any(|other| other.id == entry.id);
         let replica = before.replicas.contains(&entry.id);
         if replica
@@ -111,8 +111,8 @@ pub fn next_elr(
 
 /// The compares for the entries that a record keeps: none of them may have lost data meanwhile.
 pub fn intact<'e>(entries: impl IntoIterator<Item = &'e ReplicaEntry>) -> impl Iterator<Item = Precondition> {
-    let compared = entries.into_iter().filter(|_| !mutated(Mutation::E10NoIntact));
-    compared.map(|entry| Precondition::DataIntact(*entry))
+    let entries = if mutated(Mutation::E10NoIntact) { None } else { Some(entries) };
+    entries.into_iter().flatten().map(|entry| Precondition::DataIntact(*entry))
 }
 
 /// The compares for entries that may have lost data, so that nothing has to wait for them. An entry without a broker epoch always counts as

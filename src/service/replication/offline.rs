@@ -84,7 +84,7 @@ pub fn is_served_by_another(
     reason: OfflineReason,
 ) -> bool {
     let hangs = reason == OfflineReason::Hangs;
-    let broker = |id| image.brokers.get(&id).filter(|_| id != me);
+    let broker = |id| if id == me { None } else { image.brokers.get(&id) };
     // If all disks hang at the same time, the ISR stays complete: then any replica whose disk responds again can lead.
     let other_leads = election::leader_now(image, state)
         .and_then(broker)
@@ -110,9 +110,11 @@ pub fn decide(
     rules: ElectionRules,
 ) -> Decision {
     let image = at.image;
-    let Some((_, state)) = at.found().filter(|_| !mutated(Mutation::B5Stays)) else {
+    if mutated(Mutation::B5Stays) {
         return Decision::Reached(Stage::Pending);
-    };
+    }
+    let Some((_, state)) = at.found() else { return Decision::Reached(Stage::Pending) };
+
     let is_other = |entry: &&ReplicaEntry| {
         entry.id != me.id
             && state.replicas.contains(&entry.id)
@@ -144,7 +146,7 @@ pub fn decide(
     let min_isr = members::min_isr_of(rules.min_insync_replicas, state);
     let mut elr = members::next_elr(image, state, &isr, min_isr);
     elr.retain(|entry| entry.id != me.id || reason.is_temporary());
-    let successor = election::successor(image, state, me.id).filter(|_| was_leader);
+    let successor = if was_leader { election::successor(image, state, me.id) } else { None };
     let (successor, unchanged) =
         successor.and_then(|id| image.brokers.get(&id)).map(|live| members::registered(live)).unzip();
     let mut preconditions = vec![Precondition::BrokerEpochCurrent(me)];
@@ -180,7 +182,8 @@ fn without_log(
     // This is empty if another broker has already given up being the last known leader: the role never returns to that broker.
     let others = || members().map(|entry| entry.id).filter(|id| *id != me.id && state.replicas.contains(id));
     let accepts_leadership = |id: &BrokerId| election::accepts_leadership(image, *id);
-    let change = others().find(accepts_leadership).filter(|_| is_last_known).and_then(|next| {
+    let next = if is_last_known { others().find(accepts_leadership) } else { None };
+    let change = next.and_then(|next| {
         let preconditions = [Precondition::BrokerEpochCurrent(me)].into_iter();
         let preconditions = preconditions.chain(members::lost(image, members()));
         at.change(preconditions.collect(), |value| {
@@ -204,7 +207,7 @@ fn without_log(
 /// Whether the record still relies on the replica of `me`: it is in the ISR, or in the ELR although its records are damaged. An entry
 /// that may have lost data does not count.
 fn is_counted(image: &ClusterImage, state: &PartitionImage, me: ReplicaEntry, reason: OfflineReason) -> bool {
-    let eligible = state.elr.iter().filter(|_| !reason.is_temporary());
+    let eligible = if reason.is_temporary() { &[] } else { &state.elr[..] };
     state
         .isr
         .iter()

@@ -77,9 +77,10 @@ impl Outgoing {
             ready!(self.poll_resident(cx, bytes_max))?;
         }
         let has_file = self.pieces.iter().take(WRITE_PIECES_MAX).any(|piece| piece.file.is_some());
-        let written = match to.plain_socket().filter(|_| has_file) {
-            Some(socket) => ready!(self.poll_send(cx, socket, bytes_max))?,
-            None => ready!(Pin::new(to).poll_write_vectored(cx, &slices(self.pieces.iter(), bytes_max)))?,
+        let written = if has_file && let Some(socket) = to.plain_socket() {
+            ready!(self.poll_send(cx, socket, bytes_max))?
+        } else {
+            ready!(Pin::new(to).poll_write_vectored(cx, &slices(self.pieces.iter(), bytes_max)))?
         };
         if written == 0 {
             return Poll::Ready(Err(ErrorKind::WriteZero.into()));

@@ -44,7 +44,10 @@ pub fn decide(
         changes.extend(change.ok().flatten().map(|change| (change, Purpose::Asked)));
     }
     let acts = process.held().is_some() && !process.is_fenced(context.now);
-    let Some(precondition) = plan::precondition(&image, me).filter(|_| acts) else { return changes };
+    if !acts {
+        return changes;
+    }
+    let Some(precondition) = plan::precondition(&image, me) else { return changes };
     let Precondition::ControllerCurrent { lease, epoch } = precondition else { return changes };
     for task in plan::plan(&image, image.topics.values(), balance) {
         let partition = task.partition;

@@ -25,7 +25,10 @@ pub fn is_refuted(etcd: &Etcd, entry: ReplicaEntry) -> bool {
 
 /// Whether the new leader was in neither the ISR nor the ELR with an entry that is intact: records may be lost.
 pub fn is_unclean(etcd: &Etcd, old: &PartitionImage, new: &PartitionImage) -> bool {
-    let Some(leader) = new.leader.filter(|_| new.leader != old.leader) else { return false };
+    let Some(leader) = new.leader else { return false };
+    if new.leader == old.leader {
+        return false;
+    }
     let mut before = old.isr.iter().chain(&old.elr).filter(|entry| entry.id == leader.id);
     !before.any(|entry| !is_refuted(etcd, *entry))
 }

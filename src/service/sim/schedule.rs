@@ -260,7 +260,8 @@ impl World {
         let brokers: Vec<BrokerId> = self.brokers();
         let asked = self.random.pick(&brokers);
         let node = &self.nodes[&asked];
-        let metadata = node.process.as_ref().filter(|_| !node.paused).and_then(|process| {
+        let running = if node.paused { None } else { node.process.as_ref() };
+        let metadata = running.and_then(|process| {
             let state = election_of(&process.image, partition)?;
             Some((state.leader.map(|leader| leader.id), state.leader_epoch))
         });

@@ -215,7 +215,11 @@ impl Manifest {
     /// Whether a local `batch` that begins before the end is certainly not the one that was copied: it is newer than all of those, or differs
     /// from the last one.
     pub(super) fn lacks(&self, batch: &BatchHeader) -> bool {
-        let Some(crc) = fingerprint(batch).filter(|_| !self.pieces.is_empty()) else { return false };
+        let Some(crc) = fingerprint(batch) else { return false };
+        if self.pieces.is_empty() {
+            return false;
+        }
+
         if batch.next_offset() >= self.end.get() {
             return self.last_crc.is_some_and(|last| last != crc);
         }
@@ -224,10 +228,10 @@ impl Manifest {
 
     /// The leader epoch of a copied record.
     pub fn epoch_of(&self, offset: Offset) -> Option<LeaderEpoch> {
-        self.epochs
-            .epoch_of(offset.get())
-            .filter(|_| (self.start..self.end).contains(&offset))
-            .map(LeaderEpoch)
+        if !(self.start..self.end).contains(&offset) {
+            return None;
+        }
+        self.epochs.epoch_of(offset.get()).map(LeaderEpoch)
     }
 
     /// The offset of the last copied record, unless that is deleted.

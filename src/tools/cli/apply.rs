@@ -76,7 +76,10 @@ pub async fn apply(args: ApplyArgs) -> Outcome {
         Ok(owners) => Some(owners),
         Err(error) => without_owners(error, args.prune, &mut notes).map(|()| None)?,
     };
-    let pruned_for = owners.as_ref().filter(|_| args.prune).map(|owners| (args.owner.as_str(), owners));
+    let pruned_for = match &owners {
+        Some(owners) if args.prune => Some((args.owner.as_str(), owners)),
+        _ => None,
+    };
     let mut plan = Plan::new(wanted, &present, pruned_for);
     owners.iter().for_each(|owners| plan.keep_denials_of_others(&args.owner, owners));
     plan.notes.splice(..0, notes);
@@ -111,7 +114,8 @@ async fn read_cluster(cluster: &mut Cluster, wanted: &Desired, args: &ApplyArgs)
     let mut present = Current::read(&mut cluster.first, (!args.prune).then_some(wanted)).await?;
     compare_passwords(cluster, wanted, &mut present, args.set_passwords).await?;
     // They are needed only for a warning, so a user who may not read them gets no error.
-    if let Some(broker) = present.brokers.first().filter(|_| !wanted.topics.is_empty())
+    if !wanted.topics.is_empty()
+        && let Some(broker) = present.brokers.first()
         && let Ok(values) = cluster.describe_configs(&Resource::Broker(broker.id)).await
     {
         present.defaults = Defaults::of(&values);

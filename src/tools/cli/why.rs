@@ -92,7 +92,10 @@ async fn from_etcd(args: &WhyArgs, name: &str, index: usize) -> Outcome<Partitio
 /// `orders-3`: the topic and the number after the last hyphen.
 fn split(partition: &str) -> Option<(&str, usize)> {
     let (topic, index) = partition.rsplit_once('-')?;
-    Some((topic, index.parse().ok()?)).filter(|_| !topic.is_empty())
+    if topic.is_empty() {
+        return None;
+    }
+    Some((topic, index.parse().ok()?))
 }
 
 fn screen(report: &PartitionReport, format: Format) -> Screen {

@@ -101,7 +101,7 @@ impl Operator {
             SavedMetadata::Volume(path) => RestoreMethod::Volume { path, catches_up: self.random.chance(70) },
             SavedMetadata::Backup(_) if self.random.chance(20) => RestoreMethod::DeletedKeys,
             SavedMetadata::Backup(path) if self.random.chance(50) => RestoreMethod::Replace(path),
-            SavedMetadata::Backup(path) => RestoreMethod::Lost(Some(path).filter(|_| self.random.chance(70))),
+            SavedMetadata::Backup(path) => RestoreMethod::Lost(self.random.chance(70).then_some(path)),
         };
         Restore { way, stopped, new_disk }
     }
@@ -253,9 +253,11 @@ impl Operator {
     pub(super) fn decide_if_refused(&mut self, before: &mut usize) {
         if self.refusals() > *before {
             *before = usize::MAX;
-            match self.copies().filter(|_| self.random.chance(40)) {
-                Some(copies) => self.confirm(&format!("meta restore {copies} --replace")),
-                None => self.confirm("meta restore --accept"),
+            match self.copies() {
+                Some(copies) if self.random.chance(40) => {
+                    self.confirm(&format!("meta restore {copies} --replace"))
+                }
+                _ => self.confirm("meta restore --accept"),
             }
         }
     }

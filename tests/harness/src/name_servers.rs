@@ -120,7 +120,8 @@ fn response(query: &[u8]) -> Option<Vec<u8>> {
     let name_length = query.get(HEADER..)?.iter().position(|byte| *byte == 0)? + 1;
     let question = query.get(HEADER..HEADER + name_length + A_IN.len())?;
     let label = std::str::from_utf8(question.get(1..=usize::from(question[0]))?).ok()?;
-    let number = label.parse::<u8>().ok().filter(|_| question.ends_with(&A_IN));
+    let number = if question.ends_with(&A_IN) { label.parse::<u8>().ok() } else { None };
+
     let header = [query[0], query[1], 0x81, 0x80, 0, 1, 0, u8::from(number.is_some()), 0, 0, 0, 0];
     let mut response = [&header, question].concat();
     if let Some(number) = number {

@@ -22,7 +22,9 @@ impl Cluster {
         let mut values = configs::describe_one(peer, resource, None).await?;
         let is_copied =
             |value: &&mut ConfigValue| value.key == MIN_IN_SYNC && value.source == ConfigSource::AllBrokers;
-        if let Some(value) = values.iter_mut().find(is_copied).filter(|_| *resource != Resource::AllBrokers) {
+        if *resource != Resource::AllBrokers
+            && let Some(value) = values.iter_mut().find(is_copied)
+        {
             value.source = static_source(peer, resource).await.unwrap_or(value.source);
         }
         Ok(values)

@@ -350,7 +350,11 @@ impl Cluster {
         hashes: &BTreeSet<Hash>,
     ) -> Outcome<Option<bool>> {
         // A listener without SASL would log each attempt as a fault.
-        for hash in hashes.iter().rev().filter(|_| self.security.credentials().is_some()) {
+        if self.security.credentials().is_none() {
+            return Ok(None);
+        }
+
+        for hash in hashes.iter().rev() {
             let mut peer =
                 BrokerConn::connect_bare(&self.security, self.address(), CLIENT_ID, self.timeout).await?;
             peer.negotiate().await?;

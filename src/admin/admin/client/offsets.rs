@@ -138,10 +138,10 @@ impl Cluster {
                 return is_end.then_some(None);
             };
             let section = records(&header, &batch).ok()?;
-            let mut all =
-                walk(&section, header.record_count).map_while(Result::ok).filter(|_| !header.is_control());
-            if let Some(record) =
-                all.find(|record| header.base_offset + i64::from(record.offset_delta) >= offset)
+            let mut all = walk(&section, header.record_count).map_while(Result::ok);
+            if !header.is_control()
+                && let Some(record) =
+                    all.find(|record| header.base_offset + i64::from(record.offset_delta) >= offset)
             {
                 return Some(timestamp(&header, &record)).filter(|ms| *ms >= 0).map(Some);
             }

@@ -51,7 +51,7 @@ pub struct Disk {
 impl Disk {
     fn of(directory: &describe_log_dirs_response::DescribeLogDirsResult) -> Self {
         let online = directory.error_code == 0;
-        let known = |bytes: i64| u64::try_from(bytes).ok().filter(|_| online);
+        let known = |bytes: i64| if online { u64::try_from(bytes).ok() } else { None };
         let partitions = directory.topics.iter().flat_map(|topic| &topic.partitions);
         Self {
             path: directory.log_dir.to_string(),

@@ -112,8 +112,11 @@ async fn explain(cluster: &mut Cluster, lags: &mut [GroupLag]) {
     let mut behind = ByPartition::new();
     for partition in lags.iter_mut().flat_map(|group| &mut group.partitions) {
         partition.behind_ms = behind_ms(cluster, partition).await;
-        let end = partition.end.filter(|_| partition.lag > Some(0));
-        behind.extend(end.map(|end| ((partition.topic.clone(), partition.partition), end)));
+        if partition.lag > Some(0)
+            && let Some(end) = partition.end
+        {
+            behind.insert((partition.topic.clone(), partition.partition), end);
+        }
     }
     let oldest = oldest_transactions(cluster, &behind).await;
     for partition in lags.iter_mut().flat_map(|group| &mut group.partitions).filter(|it| it.lag > Some(0)) {

@@ -43,7 +43,8 @@ impl Retention {
 
     /// Such as `7days`, `compact,1h,1.0 GiB` or `forever`.
     pub fn text(&self) -> String {
-        let limit = |limit: i64| u64::try_from(limit).ok().filter(|_| self.cleanup_policy.contains("delete"));
+        let deletes = self.cleanup_policy.contains("delete");
+        let limit = |limit: i64| if deletes { u64::try_from(limit).ok() } else { None };
         let parts = [
             self.cleanup_policy.contains("compact").then(|| "compact".to_owned()),
             limit(self.retention_ms)

@@ -230,7 +230,7 @@ keys! {
 impl BrokerConfig {
     /// The listener between brokers, if clients have another one. `max.connections` and `max.connection.creation.rate` do not limit it.
     pub fn protected_listener(&self) -> Option<&str> {
-        self.replication.inter_broker_listener.as_deref().filter(|_| self.listeners.len() > 1)
+        if self.listeners.len() > 1 { self.replication.inter_broker_listener.as_deref() } else { None }
     }
 
     /// Whether clients authenticate or ACLs are enabled.

@@ -138,7 +138,8 @@ pub(super) fn of_listener(
                 .help("or a directory with tls.key and tls.crt, as Kubernetes mounts a secret"),
         );
     }
-    let rules = keys.text("ssl.principal.mapping.rules").filter(|_| tls.is_some()).unwrap_or_default();
+    let rules = if tls.is_some() { keys.text("ssl.principal.mapping.rules") } else { None };
+    let rules = rules.unwrap_or_default();
     let principals = MappingRules::parse(&rules).unwrap_or_else(|why| {
         let key = "ssl.principal.mapping.rules";
         let example = "RULE:^CN=([^,]+).*$/$1/,DEFAULT";

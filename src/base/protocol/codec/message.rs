@@ -186,10 +186,13 @@ macro_rules! message {
                         self.$field.write(writer);
                     })*
                     if writer.flexible {
-                        $(let $field = const { field!($field: $type $([$($rule)*])?) }.tag_in(version).filter(|_| {
-                            let default: $type = default_value!($($default)?);
-                            self.$field != default
-                        });)*
+                    $(let mut $field = const { field!($field: $type $([$($rule)*])?) }.tag_in(version);
+                    if $field.is_some() {
+                        let default: $type = default_value!($($default)?);
+                        if self.$field == default {
+                            $field = None;
+                        }
+                    })*
                         writer.varint(0 $(+ u32::from($field.is_some()))*);
                         $(if let Some(tag) = $field {
                             writer.tagged(tag, |writer| self.$field.write(writer));

@@ -32,8 +32,9 @@ pub struct Verifier {
 
 impl Verifier {
     pub fn new(keys: &TlsSettings, trusted: Trusted) -> Result<Self, TlsError> {
+        let authorities = anchors(&trusted.authorities)?;
         let peers = anchors(&trusted.peers)?;
-        let anchors = anchors(&trusted.authorities)?;
+        let anchors = authorities;
         if anchors.is_empty() && peers.is_empty() {
             return Err(TlsError::missing("trusted certificate"));
         }

@@ -51,8 +51,11 @@ fn utf_8(bytes: Vec<u8>) -> Result<String, NotText> {
 
 fn utf_16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, NotText> {
     let (pairs, rest) = bytes.as_chunks();
+    if !rest.is_empty() {
+        return Err(NotText::Binary);
+    }
     let text = char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<String, _>>();
-    text.ok().filter(|_| rest.is_empty()).ok_or(NotText::Binary)
+    text.map_err(|_| NotText::Binary)
 }
 
 #[cfg(test)]

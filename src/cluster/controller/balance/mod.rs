@@ -274,7 +274,9 @@ impl<'a> Draft<'a> {
                 let ways = self.locations.return_targets(replicas, *substitute);
                 let ways = ways.filter(|id| !replicas.contains(id) && self.has_room(*id, placed.size_bytes));
                 let best = ways.min_by_key(|id| (*id != substitute.replaces, self.count_of(*id), *id));
-                if let Some(to) = best.filter(|_| self.is_open(index)) {
+                if let Some(to) = best
+                    && self.is_open(index)
+                {
                     self.replace(index, substitute.id, to);
                 }
             }

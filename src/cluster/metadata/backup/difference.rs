@@ -195,9 +195,9 @@ impl States<'_> {
         let is_topic = matches!(entity, ConfigEntity::Topic(_));
         let has_settings =
             is_topic || matches!(entity, ConfigEntity::Broker(_) | ConfigEntity::ClusterDefault);
-        let mut settings = DATA_LOSS_SETTINGS.into_iter().filter(|_| has_settings);
-        let setting =
-            settings.find(|(of_topic, of_broker, _)| name == *if is_topic { of_topic } else { of_broker });
+        let setting = DATA_LOSS_SETTINGS.into_iter().find(|(of_topic, of_broker, _)| {
+            has_settings && name == *if is_topic { of_topic } else { of_broker }
+        });
         let is_harmful = match setting {
             Some((of_topic, of_broker, safer)) => {
                 let inherited = |image| {

@@ -176,16 +176,15 @@ impl Backup {
         for topic in image.topics.values().filter(|topic| !topic.deleting) {
             for (partition, index) in topic.partitions.iter().zip(0..) {
                 let has_record = partition.partition_epoch.get() > 0;
-                if let Some(mut record) =
-                    image.partition_record(topic.id, index).filter(|_| has_record || !has_topic_epochs)
+                if (has_record || !has_topic_epochs)
+                    && let Some(mut record) = image.partition_record(topic.id, index)
                 {
                     skip(&mut record.value.leader_epoch);
                     self.put_record(&Key::Partition(topic.id, index), &record);
                 }
             }
-            if let Some(mut value) =
-                image.topic_values.get(&topic.id).filter(|_| has_topic_epochs).map(|it| it.as_ref().clone())
-            {
+            if has_topic_epochs && let Some(value) = image.topic_values.get(&topic.id) {
+                let mut value = value.as_ref().clone();
                 skip(&mut value.leader_epoch);
                 self.put(&Key::TopicById(topic.id), value);
             }

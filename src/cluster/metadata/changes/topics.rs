@@ -115,8 +115,10 @@ impl Metadata {
                 DeletionStep::EndUndo => Ok(end_undo(topic, now)),
                 DeletionStep::Removed => Ok(edit(topic, now, |value| value.remaining.retain(|id| *id != me))),
                 DeletionStep::Finish => {
-                    let candidacy = session.candidacy().filter(|_| session.controller(&now.image).is_some());
-                    let (lease, epoch) = candidacy.ok_or(MetadataError::NotController)?;
+                    if session.controller(&now.image).is_none() {
+                        return Err(MetadataError::NotController);
+                    }
+                    let (lease, epoch) = session.candidacy().ok_or(MetadataError::NotController)?;
                     finish_deletion(
                         topic,
                         Guard::CreatedAt(now.bytes(&Key::Candidate(lease)), epoch.get()),

@@ -129,9 +129,13 @@ pub(super) fn contradiction(
         Some(fork) => fork.lost(known, fresh, &TopicDefaults::new()),
         None => with_older_revisions(known, fresh),
     };
-    let first = lost.first().filter(|_| !mutated(Mutation::E15OnlyEpochs));
-    let lost = first.map(|first| format!("lacks changes that this node has seen, so that {}", first.what));
-    lost.map(|lost| MetadataError::ChangeRolledBack { lost }).or_else(|| older_record(known, fresh))
+    if let Some(first) = lost.first()
+        && !mutated(Mutation::E15OnlyEpochs)
+    {
+        let lost = format!("lacks changes that this node has seen, so that {}", first.what);
+        return Some(MetadataError::ChangeRolledBack { lost });
+    }
+    older_record(known, fresh)
 }
 
 /// The differences of keys whose revision went back. Without a sign of a restore, a key that only one side has proves nothing: it may have

@@ -193,7 +193,9 @@ impl Registrar {
 
     /// The record of a cluster that this registration creates. A broker of another cluster needs an operator's consent.
     async fn new_cluster(&self, expected: Option<String>) -> Result<ClusterKey, MetadataError> {
-        if let Some(expected) = expected.clone().filter(|_| !self.options.accept_rollback) {
+        if !self.options.accept_rollback
+            && let Some(expected) = expected.clone()
+        {
             return Err(MetadataError::ClusterIdMismatch { expected, found: "none".into() });
         }
         if expected.is_none()

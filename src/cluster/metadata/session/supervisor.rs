@@ -205,7 +205,10 @@ impl Supervisor {
 
     /// Enters the controller election, unless already entered. Runs in a separate task, so that no write delays a renewal.
     fn campaign(&mut self, lease: i64, epoch: BrokerEpoch) {
-        let Some(id) = self.registrar.node_id.filter(|_| self.session.candidacy().is_none()) else { return };
+        let Some(id) = self.registrar.node_id else { return };
+        if self.session.candidacy().is_some() {
+            return;
+        }
         if self.campaign.as_ref().is_some_and(|task| !task.is_finished()) {
             return;
         }
@@ -229,9 +232,11 @@ impl Supervisor {
 
     /// A graceful stop: revokes the lease, so that the session ends immediately.
     async fn end(&mut self) {
-        let Some(held) = self.held.take().filter(|_| self.session.graceful.load(Ordering::Acquire)) else {
+        let Some(held) = self.held.take() else { return };
+        if !self.session.graceful.load(Ordering::Acquire) {
             return;
-        };
+        }
+
         let revoked =
             tokio::time::timeout(REVOKE_TIMEOUT, self.registrar.connector.revoke(held.lease.id)).await;
         self.session.set_deadline(Duration::ZERO);

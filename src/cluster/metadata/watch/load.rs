@@ -68,7 +68,7 @@ impl<'c> Pages<'c> {
             self.revision = page.header().map_or(0, etcd_client::ResponseHeader::revision);
         }
         let read = page.take_kvs();
-        self.from = read.last().filter(|_| page.more()).map(|last| [last.key(), &[0]].concat());
+        self.from = if page.more() { read.last().map(|last| [last.key(), &[0]].concat()) } else { None };
         self.limit = next_limit(read.len(), read.iter().map(|kv| kv.key().len() + kv.value().len()).sum());
         let entries = read.into_iter().map(|kv| {
             let create_revision = kv.create_revision();

@@ -136,8 +136,10 @@ impl ImageWatcher {
                         self.note_failure(&format!("the cluster's keys cannot be read: {why}"));
                     }
                     self.context.cell.set_last_error(why);
-                    // Without its sender, the start fails.
-                    ready = ready.filter(|_| !is_refused);
+                    if is_refused {
+                        // Without its sender, the start fails.
+                        ready = None;
+                    }
                     sleep(if is_refused { REFUSED_RETRY } else { RETRY }).await;
                 }
             }

@@ -127,7 +127,9 @@ impl Import<'_> {
                 Err(why) => self.leave_out(format!("configuration {key} of {described}"), &why),
             }
         }
-        if let Some(entity) = entity.filter(|_| !accepted.is_empty()) {
+        if let Some(entity) = entity
+            && !accepted.is_empty()
+        {
             let entries = super::with_share_state_policy(&entity, accepted, "compact");
             self.backup.put(&Key::Config(entity), ConfigValue { entries });
         }

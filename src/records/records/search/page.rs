@@ -189,7 +189,9 @@ mod tests {
                 for (partition, window) in page.windows(3) {
                     for offset in window.clone() {
                         let time = log[partition as usize][offset as usize];
-                        if let Some(rank) = page.rank(partition, offset, time).filter(|_| wanted(time)) {
+                        if wanted(time)
+                            && let Some(rank) = page.rank(partition, offset, time)
+                        {
                             page.insert(rank, time, 1);
                         }
                     }

@@ -80,9 +80,9 @@ impl ConfigChange {
 fn unchecked(current: &BTreeMap<String, String>, changes: Vec<Change>) -> BTreeMap<String, String> {
     let mut entries = current.clone();
     for Change { name, op, value } in changes {
-        match value.filter(|_| op != AlterOp::Delete) {
-            Some(value) => entries.insert(name, value),
-            None => entries.remove(&name),
+        match value {
+            Some(value) if op != AlterOp::Delete => entries.insert(name, value),
+            _ => entries.remove(&name),
         };
     }
     entries

@@ -423,10 +423,11 @@ pub fn is_internal(name: &str) -> bool {
 /// The brokers that may get new replicas: those that accept leaderships, or all if these are too few. Never a stopping or cordoned one.
 fn candidates(image: &ClusterImage, replicas: i32) -> Vec<Candidate> {
     let allowed = image.brokers.values().filter(|live| !live.stopping && !live.is_cordoned());
-    let (willing, others): (Vec<_>, Vec<_>) = allowed.partition(|live| live.accepts_leadership());
-    let enough = usize::try_from(replicas).unwrap_or(0) <= willing.len();
-    let also = others.into_iter().filter(|_| !enough);
-    willing.into_iter().chain(also).map(|live| Candidate::of(live)).collect()
+    let (mut chosen, unwilling): (Vec<_>, Vec<_>) = allowed.partition(|live| live.accepts_leadership());
+    if chosen.len() < usize::try_from(replicas).unwrap_or(0) {
+        chosen.extend(unwilling);
+    }
+    chosen.into_iter().map(|live| Candidate::of(live)).collect()
 }
 
 /// A topic whose name differs only in `.` and `_`. The search tries only prefixes of existing names.

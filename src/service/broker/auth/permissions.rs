@@ -36,7 +36,9 @@ pub struct Denied {
 impl Auth {
     /// The permissions of a client; `None` if every client may do everything.
     pub fn permissions(&self, login: &Login, host: IpAddr) -> Option<Permissions> {
-        self.cx.broker_config().access.as_ref().filter(|_| !login.is_this_broker())?;
+        if self.cx.broker_config().access.is_none() || login.is_this_broker() {
+            return None;
+        }
         Some(Permissions {
             config: Arc::clone(&self.cx.config),
             image: self.cx.image(),

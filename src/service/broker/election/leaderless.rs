@@ -66,7 +66,8 @@ impl LeaderlessPartitions {
                 continue;
             };
             let has_same_config = seen.has_same_config(image, &ConfigEntity::Topic(topic.name.clone()));
-            self.examine(topic, seen.topics.get(&id).filter(|_| has_same_config), me, now);
+            let before = if has_same_config { seen.topics.get(&id) } else { None };
+            self.examine(topic, before, me, now);
         }
         let is_same = self.me.replace(me) == Some(me) && seen.has_same_brokers(image);
         if !is_same || seen.intact != image.intact || !seen.has_same_defaults(image, me.id) {

@@ -108,7 +108,9 @@ pub async fn run(elections: Arc<Elections>, stop: CancellationToken) {
         leaderless.observe(&image, elections.cx.replica_entry(), elections.cx.clock.elapsed());
         campaigns = campaigns.or_else(|| elections.campaign.try_lock().ok());
         pause = campaign(&elections, &mut leaderless).await;
-        campaigns = campaigns.filter(|_| pause == Some(Duration::ZERO));
+        if pause != Some(Duration::ZERO) {
+            campaigns = None;
+        }
     }
 }
 

@@ -280,7 +280,7 @@ impl ReplicaRemover {
         let mut endings = BTreeMap::new();
         self.unreported.retain(|id| {
             let has_logs = self.deletions.contains_key(id) || self.cx.partitions.topic_by_id(*id).is_some();
-            let ending = housekeeping::ending(image, *id, self.cx.id()).filter(|_| !has_logs);
+            let ending = if has_logs { None } else { housekeeping::ending(image, *id, self.cx.id()) };
             endings.extend(ending.map(|step| (*id, step)));
             ending.is_some()
         });
@@ -353,7 +353,10 @@ impl ReplicaRemover {
 /// The state of a partition, unless its record is unreadable: then the image shows replicas of an earlier record, or as first assigned, but
 /// the epoch of the present one.
 fn readable(image: &ClusterImage, topic: TopicId, index: i32) -> Option<&Arc<PartitionImage>> {
-    image.partition(topic, index).filter(|_| !image.unreadable.contains(&Key::Partition(topic, index)))
+    if image.unreadable.contains(&Key::Partition(topic, index)) {
+        return None;
+    }
+    image.partition(topic, index)
 }
 
 /// Whether the record is newer than `used` and assigns the partition to other brokers.

@@ -45,9 +45,9 @@ impl ShareGroups {
         let rules = self.delivery_rules(&slot.key.group);
         let mut letters: Vec<_> =
             source.loaded.inspect(|core| core.dead_letters(&rules).take(LETTERS_MAX).collect());
-        let topic =
-            DeadLetterTopic::of(image.group_config(&slot.key.group)).filter(|_| image.has_dead_letters());
-        if let Some(topic) = topic {
+        if image.has_dead_letters()
+            && let Some(topic) = DeadLetterTopic::of(image.group_config(&slot.key.group))
+        {
             match self.write_batch(source, topic, &letters).await {
                 Ok(written) => letters.truncate(written),
                 Err(ApiError { message: cause, .. }) => {
@@ -86,9 +86,9 @@ impl ShareGroups {
             let repair = format!("ketcd config set --topic {} {ENABLES_TOPIC}=true", target.name);
             return Err(ApiError::invalid(format!("it does not allow dead letters: run {repair}")));
         }
-        let (records, end) = match letters.first().filter(|_| topic.has_copies) {
-            Some(first) => read(source, first.offset).await?,
-            None => (Vec::new(), i64::MAX),
+        let (records, end) = match letters.first() {
+            Some(first) if topic.has_copies => read(source, first.offset).await?,
+            _ => (Vec::new(), i64::MAX),
         };
         let all = Arc::new(DeadLetters {
             group: Arc::clone(&source.slot.key.group),
@@ -188,9 +188,11 @@ async fn read(source: &LeaderPartition, from: i64) -> Result<(Vec<Bytes>, i64), 
     // The high watermark of a new leader may still be below records that were delivered.
     let options =
         ReadOptions { max_bytes: READ_BYTES, min_one_batch: true, end: log.log_end_offset(), cursor: None };
-    let read = match source.partition.tier_leader()?.filter(|_| from < log.log_start_offset()) {
-        Some(tier) => tier.wait(|| tier.read(from, options)).await.map_err(PartitionError::from)?.0,
-        None => log.read(from, options).await?,
+    let read = match source.partition.tier_leader()? {
+        Some(tier) if from < log.log_start_offset() => {
+            tier.wait(|| tier.read(from, options)).await.map_err(PartitionError::from)?.0
+        }
+        _ => log.read(from, options).await?,
     };
     let chunks = read.chunks.to_vec();
     let last = chunks.last().and_then(|chunk| split(chunk).map_while(Result::ok).last());

@@ -50,9 +50,9 @@ impl Fetch<'_> {
             let deadline = self.time.until(!found.not_ready.iter().any(|held| self.is_in_first_load(held)));
             if new_errors > 0 || has_passed(deadline) || responses.records > 0 {
                 // Beside records, a partition that is not ready is only silent: after an error the client asks for metadata.
-                let not_ready = found.not_ready.into_iter().filter(|_| responses.records == 0);
+                let not_ready = if responses.records == 0 { found.not_ready } else { Vec::new() };
                 let errors: Vec<_> =
-                    not_ready.map(|held| (held, NO_STATE.into())).chain(found.errors).collect();
+                    not_ready.into_iter().map(|held| (held, NO_STATE.into())).chain(found.errors).collect();
                 for (held, error) in errors {
                     responses.failed(held.id(), error).error = error.code;
                 }

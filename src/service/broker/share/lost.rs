@@ -27,12 +27,14 @@ pub async fn run(share_groups: Arc<ShareGroups>, stop: CancellationToken) {
             let mut groups = BTreeMap::new();
             share_groups.coordinators.group.inspect(|shard| groups.extend(shard.share_partitions()));
             let now = Some((states.partitions.iter().map(|it| it.leader_epoch).collect::<Vec<_>>(), groups));
-            if let Some((_, groups)) = now.as_ref().filter(|_| now != complete) {
+            if now != complete
+                && let Some((_, groups)) = &now
+            {
                 let (missing, is_complete) = share_groups.without_state(groups).await;
                 // A state is also missing for a moment while it is deleted.
                 suspected.retain(|key| missing.binary_search(key).is_ok());
                 *share_groups.lost.lock() = std::mem::replace(&mut suspected, missing);
-                complete = now.filter(|_| is_complete);
+                complete = if is_complete { now } else { None };
             }
         }
     };

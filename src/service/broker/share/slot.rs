@@ -103,7 +103,8 @@ impl ShareGroups {
         let slot = &held.slot;
         let partition = find(&self.cx, &held.watch_key())?;
         let checked_at = *slot.checked_at.lock();
-        let loaded = slot.usable(partition.check_leader(None)?).filter(|_| checked_at > held.since);
+        let usable = slot.usable(partition.check_leader(None)?);
+        let loaded = if checked_at > held.since { usable } else { None };
         self.load_if_due(slot, &partition, loaded.is_none());
         Ok(loaded.map(|loaded| LeaderPartition { partition, slot: Arc::clone(slot), loaded }))
     }
@@ -205,8 +206,11 @@ impl ShareGroups {
         let log = partition.log();
         let has_gone_back = stored.leader_epoch > epoch.get();
         let delivered_in = if has_gone_back { epoch.get() - 1 } else { stored.leader_epoch };
-        let epoch_end =
-            partition.end_offset_for_epoch(LeaderEpoch(delivered_in)).filter(|_| stored.leader_epoch >= 0);
+        let epoch_end = if stored.leader_epoch >= 0 {
+            partition.end_offset_for_epoch(LeaderEpoch(delivered_in))
+        } else {
+            None
+        };
         let end = epoch_end.map_or(log.log_end_offset(), |(_, end)| end).get();
         if has_gone_back || stored.start_offset > end {
             // A leader that does not know of its successor would find the same.

@@ -36,7 +36,7 @@ pub(super) async fn run(cx: &BrokerContext, store: &Store, failure: &Mutex<Optio
         let mut outcome = Ok(());
         if checked.is_none() || checked != marker(&image) {
             outcome = check(cx, store, &image, may_write).await;
-            checked = marker(&image).filter(|_| outcome.is_ok());
+            checked = if outcome.is_ok() { marker(&image) } else { None };
         }
         if may_write && outcome.is_ok() {
             for (topic, generation) in image.tiers_to_empty() {

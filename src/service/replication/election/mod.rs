@@ -96,7 +96,10 @@ impl Ballot {
 
 /// The current leader as other brokers and clients should see it: `None` unless it is registered and leads.
 pub fn leader_now(image: &ClusterImage, state: &PartitionImage) -> Option<BrokerId> {
-    let leader = state.leader.filter(|_| !is_leaderless(image, state))?;
+    if is_leaderless(image, state) {
+        return None;
+    }
+    let leader = state.leader?;
     image.brokers.contains_key(&leader.id).then_some(leader.id)
 }
 

@@ -263,7 +263,9 @@ impl Leader {
                 if !mutated(Mutation::E3Aba) {
                     follower.log_end = None;
                     follower.last_fetch = None;
-                    follower.caught_up_at = follower.caught_up_at.filter(|_| in_isr);
+                    if !in_isr {
+                        follower.caught_up_at = None;
+                    }
                 }
                 follower.registered = registered;
                 awaits_fetch |= live.is_some();

@@ -320,8 +320,8 @@ impl Partition {
         current_leader_epoch: Option<LeaderEpoch>,
     ) -> Result<Option<(LeaderEpoch, Offset)>, PartitionError> {
         let assigned = self.assigned.read();
-        let checked = !mutated(Mutation::L8NoEpochCheck);
-        self.check_leader_in(&assigned, current_leader_epoch.filter(|_| checked))?;
+        let checked_epoch = if mutated(Mutation::L8NoEpochCheck) { None } else { current_leader_epoch };
+        self.check_leader_in(&assigned, checked_epoch)?;
         if let Some(diverging) = follower::divergence(self.log.as_ref(), position) {
             return Ok(Some(diverging));
         }

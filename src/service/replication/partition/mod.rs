@@ -262,7 +262,10 @@ impl Partition {
     }
 
     fn rolled_back_to(&self, now: LeaderEpoch) -> Option<(LeaderEpoch, LeaderEpoch)> {
-        let seen = self.log.latest_epoch().filter(|_| self.log.is_recovered())?;
+        if !self.log.is_recovered() {
+            return None;
+        }
+        let seen = self.log.latest_epoch()?;
         (LeaderEpoch(0) <= now && now < seen && !mutated(Mutation::E13Believes)).then_some((seen, now))
     }
 

@@ -86,8 +86,9 @@ impl AppendPermit {
 
     /// Notes that this append failed: those that wait behind it now must not be stored without it.
     pub fn fail(&self) {
-        if let Some(line) =
-            self.appends.lines.lock().get_mut(&self.producer).filter(|_| !self.cancelled.is_cancelled())
+        let mut lines = self.appends.lines.lock();
+        if !self.cancelled.is_cancelled()
+            && let Some(line) = lines.get_mut(&self.producer)
         {
             line.failed += 1;
         }

@@ -159,8 +159,10 @@ impl Partition {
     fn take_role(&self, mut assigned: RwLockWriteGuard<'_, Assigned>, role: Role, leads: Option<Applied>) {
         // The old epoch ends first: its waiting requests fail from here on (rule L11).
         self.tier().inspect(|tier| tier.resign());
-        let waits_for =
-            leads.as_ref().and_then(|it| self.lead_tier(it).filter(|_| self.may_be_behind_bucket(it)));
+        let waits_for = leads.as_ref().and_then(|applied| {
+            let tier = self.lead_tier(applied)?;
+            self.may_be_behind_bucket(applied).then_some(tier)
+        });
         let restores = leads.as_ref().and_then(|applied| self.due_restore(applied));
         let is_ready = waits_for.is_none() && restores.is_none();
         let start = Start { id: Arc::default(), leads: leads.map(Box::new), waits_for, restores };

@@ -269,7 +269,9 @@ impl Partition {
         let at = image.at(self.topic_id, self.name.partition);
         let recovery = |is_recovering| tiered::note_recovery(at, me, assigned.role.epoch(), is_recovering);
         let manifest = || {
-            leader.manifest().filter(|_| !image.is_store_read_only())?;
+            if leader.manifest().is_none() || image.is_store_read_only() {
+                return None;
+            }
             tiered::note_manifest(at, me, tier.generation())
         };
         match &*self.active.lock() {

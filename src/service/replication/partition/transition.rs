@@ -116,7 +116,10 @@ impl Partition {
         loop {
             // After its time limit the client sends the batch again, so it must not be stored then.
             let left = acks.role_timeout.checked_sub(self.clock.elapsed().saturating_sub(arrived));
-            let left = left.filter(|_| !permit.follows_failure()).ok_or_else(|| self.role_not_ready())?;
+            let Some(left) = left else { return Err(self.role_not_ready()) };
+            if permit.follows_failure() {
+                return Err(self.role_not_ready());
+            }
             self.ready_before(tokio::time::Instant::now() + left).await?;
             let options = confirm().await?;
             match self.append_in(None, batch.clone(), acks, options) {

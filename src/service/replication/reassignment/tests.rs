@@ -337,7 +337,7 @@ fn check(before: &ClusterImage, change: &PartitionChange, min: usize) {
     let left = old.replicas.iter().any(|id| !new.replicas.contains(id));
     let leader_changed = new.leader != old.leader;
     assert_eq!(new.leader_epoch.get() - old.leader_epoch.get(), i32::from(left || leader_changed), "E1");
-    if let Some(leader) = new.leader.filter(|_| leader_changed) {
+    if leader_changed && let Some(leader) = new.leader {
         assert!(
             has(&new.isr, leader.id) && before.is_registered(leader),
             "U4: led by an in-sync replica that lives"

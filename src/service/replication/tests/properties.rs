@@ -198,7 +198,8 @@ impl Run {
             }
             Step::Ballots(broker, age) => self.ballot(broker, age)?,
             Step::HandsOver(to, leaves) => {
-                let leaving = self.world.state().leader.filter(|_| leaves).map(|leader| leader.id.get());
+                let leaving =
+                    if leaves { self.world.state().leader.map(|leader| leader.id.get()) } else { None };
                 if let Some(change) = self.world.hand_over(to, leaving, self.min_isr) {
                     self.submit(&change)?;
                 }

@@ -109,7 +109,7 @@ pub(in crate::server) async fn check(
 ) -> Response {
     let is_probe = PROBES.contains(&request.uri().path());
     let is_metrics = request.uri().path() == "/metrics";
-    let metrics_token = access.metrics_token.as_ref().filter(|_| is_metrics);
+    let metrics_token = if is_metrics { access.metrics_token.as_ref() } else { None };
     let has_token =
         [access.token.as_ref(), metrics_token].into_iter().any(|it| has_token(it, request.headers()));
     if !is_probe && !has_token && !access.is_for_this_host(request.headers()) {

@@ -97,7 +97,7 @@ pub(super) fn superset(
     }
     let maximal = core.maximal();
     // After `min.insync.replicas` was lowered, the ISR may be large enough while the ELR still has entries; the leader then waits.
-    let eligible = truth.record.elr.iter().filter(|_| !min_isr_changed);
+    let eligible = if min_isr_changed { &[] } else { &truth.record.elr[..] };
     let electable = truth.record.isr.iter().chain(eligible);
     let missing =
         electable.into_iter().find(|entry| !maximal.contains(&entry.id) && !is_refuted(etcd, **entry))?;

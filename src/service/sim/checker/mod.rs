@@ -156,13 +156,15 @@ impl Checker {
         let Some(truth) = self.truths.get_mut(&partition) else { return };
         // The logs of the replicas decide, not the old ISR.
         let by_logs = truth.elects_by_logs(&new);
-        let breach = records::breach(etcd, &truth.record, &new, mins, topic.unclean, losses);
-        let breach = breach.filter(|_| !by_logs);
+        let breach = if by_logs {
+            None
+        } else {
+            records::breach(etcd, &truth.record, &new, mins, topic.unclean, losses)
+        };
         truth.from_backup = false;
         let moved = new.leader_epoch != truth.record.leader_epoch;
-        let given =
-            truth.leaders.contains_key(&new.leader_epoch).then_some(new.leader_epoch).filter(|_| moved);
-        let given = given.map(|epoch| format!("leader epoch {epoch} is used twice (rule E13)"));
+        let is_reused = moved && truth.leaders.contains_key(&new.leader_epoch);
+        let given = is_reused.then(|| format!("leader epoch {} is used twice (rule E13)", new.leader_epoch));
         let breach = breach.or(given);
         if moved {
             truth.leaders.insert(new.leader_epoch, new.leader);
@@ -182,7 +184,8 @@ impl Checker {
             self.counters.acked_lost += lost.len() as u64;
             // An acknowledged record may be lost only if at least `min.insync.replicas` of its holders lost data since.
             let needed = effective_min_isr(mins.least, truth.record.replicas.len());
-            for (offset, value) in lost.iter().filter(|_| !topic.unclean) {
+            let unexcused = if topic.unclean { BTreeMap::new() } else { lost };
+            for (offset, value) in &unexcused {
                 let at = (usize::try_from(*offset).unwrap(), *value);
                 let Some((holders, born)) = truth.holders.get(&at) else { continue };
                 let mut lossy: Vec<BrokerId> = self.losses[*born..]
@@ -363,14 +366,17 @@ impl Checker {
         let changed = mins.least != mins.most;
         for (partition, truth) in &self.truths {
             // Every entry of the ISR or ELR whose broker lost no data has all committed records, because it can be elected.
-            for entry in truth.record.isr.iter().chain(&truth.record.elr).filter(|_| !truth.from_backup) {
-                let node = &nodes[&entry.id];
-                let values = node.log(*partition).map_or(&[][..], |log| &log.values[..]);
-                let whole = values.get(..truth.committed.len()) == Some(&truth.committed[..]);
-                if !whole && node.lost_in_life.is_none() && !is_refuted(etcd, *entry) {
-                    let id = entry.id;
-                    breach =
-                        Some(format!("partition {partition}: electable broker {id} lacks committed records"));
+            if !truth.from_backup {
+                for entry in truth.record.isr.iter().chain(&truth.record.elr) {
+                    let node = &nodes[&entry.id];
+                    let values = node.log(*partition).map_or(&[][..], |log| &log.values[..]);
+                    let whole = values.get(..truth.committed.len()) == Some(&truth.committed[..]);
+                    if !whole && node.lost_in_life.is_none() && !is_refuted(etcd, *entry) {
+                        let id = entry.id;
+                        breach = Some(format!(
+                            "partition {partition}: electable broker {id} lacks committed records"
+                        ));
+                    }
                 }
             }
             breach = breach.or_else(|| leaders::superset(*partition, truth, etcd, nodes, changed));

@@ -294,7 +294,11 @@ impl Process {
 
     /// The fault [`Mutation::E5LeaseIsProof`]: a ballot without an answer counts as won while the lease is valid.
     pub(super) fn lead_on_trust(&mut self, change: &PartitionChange, context: &mut Context<'_>) {
-        let Some(me) = self.me.filter(|_| !self.is_fenced(context.now)) else { return };
+        let Some(me) = self.me else { return };
+        if self.is_fenced(context.now) {
+            return;
+        }
+
         let value = &change.value.value;
         let image = Arc::clone(&self.image);
         let Some(read) = election_of(&image, change.partition) else { return };

@@ -118,7 +118,9 @@ pub struct Applied<'a> {
 
 impl Replica {
     pub fn new(partition: i32, mut log: Log, ready_at: u64) -> Self {
-        if let Some(from) = log.damaged.filter(|_| mutated(Mutation::S9CutAndGoOn)) {
+        if let Some(from) = log.damaged
+            && mutated(Mutation::S9CutAndGoOn)
+        {
             log.truncate(at(from));
         }
         let high_watermark = Offset::new(log.checkpoint).unwrap().min(log.end());

@@ -86,7 +86,7 @@ impl World {
             for replica in process.replicas.values().filter(|replica| replica.ready_at <= self.now) {
                 let state = topic.partition(replica.partition);
                 let is_restored = state.is_some_and(|state| image.is_from_backup(topic, state));
-                if let Some(log) = replica.compared_log().filter(|_| is_restored) {
+                if is_restored && let Some(log) = replica.compared_log() {
                     logs.entry(replica.partition).or_default().insert(process.id, log);
                 }
             }

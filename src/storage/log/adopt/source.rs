@@ -264,7 +264,9 @@ impl Reader<'_> {
         let first = bases.partition_point(|base| *base < recovery_point).saturating_sub(1);
         let mut tail = Tail { end_offset: 0, epoch: LeaderEpoch(-1), torn: None, is_cut: false };
         for (base, at) in bases.iter().copied().zip(0..).skip(first) {
-            if let Some((torn, position)) = tail.torn.filter(|_| tail.is_cut) {
+            if tail.is_cut
+                && let Some((torn, position)) = tail.torn
+            {
                 return bad(format!(
                     "segment {torn} is damaged at position {position}, and other segments follow it"
                 ));
@@ -283,7 +285,9 @@ impl Reader<'_> {
                 // The index is wrong.
                 found = scan_from(&map, 0, options, |_, _| {})?;
             }
-            if let Some(why) = found.stopped_by.as_ref().filter(|_| self.was_clean) {
+            if self.was_clean
+                && let Some(why) = &found.stopped_by
+            {
                 return bad(format!("segment {base} is damaged at position {}: {why}", found.end.position));
             }
             (tail.end_offset, tail.epoch) = (found.end.offset.max(base), found.epoch);

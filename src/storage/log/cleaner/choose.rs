@@ -82,15 +82,16 @@ impl CleaningPlan {
         let limit = limit.max(first_dirty);
         // A follower with a full disk does not fetch, so its high watermark would never reach the end of the segment.
         let may_split = is_disk_full && limit > first_dirty;
-        let first_uncleanable = from_floor(sealed, limit)
-            .first()
-            .filter(|_| limit < active_base)
-            .map_or(active_base, |segment| if may_split { limit } else { segment.base_offset });
+        let first_uncleanable = match from_floor(sealed, limit).first() {
+            Some(_) if limit < active_base && may_split => limit,
+            Some(segment) if limit < active_base => segment.base_offset,
+            _ => active_base,
+        };
 
         let oldest = dirty.iter().map(|segment| segment.first_timestamp).filter(|first| *first > 0).min();
         let lag = config.max_compaction_lag_ms.max(0);
         let is_overdue = oldest.is_some_and(|oldest| oldest < now.saturating_sub(lag));
-        if let Some(oldest) = oldest.filter(|_| !is_overdue) {
+        if !is_overdue && let Some(oldest) = oldest {
             holds_until = holds_until.min(oldest.saturating_add(lag));
         }
 

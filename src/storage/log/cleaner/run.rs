@@ -131,7 +131,10 @@ impl Run<'_> {
         // It is unknown whether the records of an open transaction count.
         let upper = plan.first_uncleanable.min(self.log.last_stable_offset().get());
         let split = self.sealed_before(upper)?.pop().filter(|last| last.end_offset() > upper);
-        Ok(split.filter(|_| !plan.is_disk_full).map_or(upper, |split| split.base_offset()))
+        match split {
+            Some(split) if !plan.is_disk_full => Ok(split.base_offset()),
+            _ => Ok(upper),
+        }
     }
 
     /// Whether the segment that `upper` splits has an abort marker in the part that is not cleaned.
@@ -156,7 +159,10 @@ impl Run<'_> {
         let end_offset = map.latest_offset() + 1;
         sources.retain(|segment| segment.base_offset() < end_offset);
         // Without a record in the map, the log was truncated meanwhile.
-        let newest = sources.last().filter(|_| end_offset > from).cloned().ok_or(Stopped::Aborted)?;
+        if end_offset <= from {
+            return Err(Stopped::Aborted);
+        }
+        let newest = sources.last().cloned().ok_or(Stopped::Aborted)?;
         if self.log.recovery_point().get() < end_offset {
             // ORDER: the newest records are on the disk before the older ones that they replace are removed.
             self.log.flush().wait_blocking()?;
@@ -267,7 +273,8 @@ impl Run<'_> {
                     for record in records::walk(&plain, header.record_count) {
                         let record = record.map_err(|error| bad(error.to_string()))?;
                         let offset = header.base_offset + i64::from(record.offset_delta);
-                        if let Some(key) = record.key.filter(|_| offset >= first_dirty)
+                        if offset >= first_dirty
+                            && let Some(key) = record.key
                             && !map.put(key, offset)
                         {
                             // One batch can have more keys than the map holds: the next cleaning begins within it.

@@ -373,7 +373,7 @@ impl LogDirs {
         log_dir.logs.fetch_add(1, Ordering::Relaxed);
         let log = Log::new(log_dir, &self.shared.registry, partition.clone(), topic_id, config, known);
         self.shared.names.wait_for_name(&log);
-        if let Some(preferred) = preferred.filter(|_| exists) {
+        if exists && let Some(preferred) = preferred {
             drop(self.shared.moves.ask(&log, preferred));
         }
         logs.insert(partition.clone(), Arc::clone(&log));

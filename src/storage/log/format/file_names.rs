@@ -117,7 +117,7 @@ pub fn partition_of_stray(name: &str) -> Option<TopicPartition> {
 pub fn partition_of(name: &str, suffix: &str) -> Option<TopicPartition> {
     let (partition, unique) = name.strip_suffix(suffix)?.rsplit_once('.')?;
     let is_whole = name.len() < 255 && unique.len() == 32;
-    TopicPartition::from_directory_name(partition).filter(|_| is_whole)
+    if is_whole { TopicPartition::from_directory_name(partition) } else { None }
 }
 
 /// The partition number in the directory name of a stray, even if the topic's name was cut.

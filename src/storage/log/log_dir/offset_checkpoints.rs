@@ -71,9 +71,9 @@ impl OffsetCheckpoints {
         for kind in Checkpoint::ALL {
             let Some(bytes) = volume.read(kind.file())? else { continue };
             let is_wrong = kind == Checkpoint::LogStart && is_certain == Some(false);
-            match checkpoint::decode_offsets(&bytes).filter(|_| !is_wrong) {
-                Some(offsets) => drop(files.insert(kind, offsets.into())),
-                None => warn!(file = kind.file(), "checkpoint is damaged and ignored"),
+            match checkpoint::decode_offsets(&bytes) {
+                Some(offsets) if !is_wrong => drop(files.insert(kind, offsets.into())),
+                _ => warn!(file = kind.file(), "checkpoint is damaged and ignored"),
             }
         }
         Ok(Self { files, log_starts_are_certain: is_certain == Some(true) })

@@ -130,7 +130,7 @@ impl Moves {
         loop {
             let (cancelled, next) = {
                 let mut requested = self.requested.lock();
-                let next = requested.moves.values().next().cloned().filter(|_| !self.stop.is_set());
+                let next = if self.stop.is_set() { None } else { requested.moves.values().next().cloned() };
                 if next.is_none() {
                     requested.thread = None;
                 }

@@ -81,7 +81,9 @@ impl Segment {
     pub fn seal(&self, position: u32) -> std::io::Result<()> {
         let mut sealed = self.sealed.lock();
         // If the size is unchanged, keep the modification time: retention uses it for records without timestamps.
-        if let Some(file) = self.file().filter(|_| self.file_bytes() != position) {
+        if let Some(file) = self.file()
+            && self.file_bytes() != position
+        {
             file.set_size(u64::from(position))?;
         }
         self.file_bytes.store(position, Ordering::Release);

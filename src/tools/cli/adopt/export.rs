@@ -59,13 +59,13 @@ pub async fn run(args: ExportArgs) -> Outcome {
     let brokers = brokers_of(&metadata);
     check_brokers(&brokers, &directories, is_part)?;
     // The snapshots of all machines must be equal: Kafka tells them apart by their names only.
-    let places: Directories = logs_in(&directories)
-        .filter(|_| !is_part)
-        .map(|(directory, log)| {
+    let mut places = Directories::new();
+    if !is_part {
+        for (directory, log) in logs_in(&directories) {
             let broker = BrokerId(directory.meta.node_id);
-            ((log.topic_id, log.partition.partition, broker), directory.meta.directory_id)
-        })
-        .collect();
+            places.insert((log.topic_id, log.partition.partition, broker), directory.meta.directory_id);
+        }
+    }
     let snapshot = export(&metadata, &places, args.kafka);
     let mut done = BTreeSet::new();
     for directory in &directories {

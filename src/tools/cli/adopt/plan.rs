@@ -139,7 +139,11 @@ impl Plan {
 
     /// If the files must be copied, they must fit.
     fn check_space(&self) -> Outcome {
-        let Some(parent) = existing(&self.data).filter(|_| !self.is_shared) else { return Ok(()) };
+        if self.is_shared {
+            return Ok(());
+        }
+
+        let Some(parent) = existing(&self.data) else { return Ok(()) };
         let space = Volume::open(parent).and_then(|volume| volume.space());
         let space = space.map_err(|error| Error::failure(error.to_string()).at(parent.display()))?;
         let need = self.size_bytes();

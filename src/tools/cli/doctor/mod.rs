@@ -125,8 +125,11 @@ pub async fn run(args: DoctorArgs) -> Outcome {
     let mut is_there = false;
     let security = args.common.connect.security.load()?;
     let mut store = args.store.load()?;
-    for address in addresses(&args.common.connect)?.into_iter().filter(|_| !args.store.store_only) {
-        is_there |= enter(&mut report, &security, &address, args.common.connect.timeout).await.is_some();
+    let given = addresses(&args.common.connect)?;
+    if !args.store.store_only {
+        for address in given {
+            is_there |= enter(&mut report, &security, &address, args.common.connect.timeout).await.is_some();
+        }
     }
     let mut cluster = None;
     if is_there {

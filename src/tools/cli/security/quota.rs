@@ -150,7 +150,10 @@ async fn set(args: SetArgs) -> Outcome {
 fn number(name: &str, value: &str) -> Outcome<f64> {
     let plain = value.parse::<f64>().ok().filter(|number| number.is_finite());
     let size = || {
-        let size = value.parse::<bytesize::ByteSize>().ok().filter(|_| name.ends_with("_byte_rate"))?;
+        if !name.ends_with("_byte_rate") {
+            return None;
+        }
+        let size = value.parse::<bytesize::ByteSize>().ok()?;
         Some(size.as_u64() as f64)
     };
     plain.or_else(size).ok_or_else(|| Error::invalid(format!("{name}={value}: {value:?} is not a number")))

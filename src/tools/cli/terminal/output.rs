@@ -171,7 +171,8 @@ impl Table {
 
     /// Formats the table; empty cells are printed as `-`. On a terminal, `-o table` fits its width.
     pub fn render(&self, format: Format) -> Screen {
-        let terminal = terminal_size::terminal_size_of(io::stdout()).filter(|_| format == Format::Table);
+        let terminal =
+            if format == Format::Table { terminal_size::terminal_size_of(io::stdout()) } else { None };
         self.render_within(format, terminal.map(|(width, _)| width.0.into()))
     }
 

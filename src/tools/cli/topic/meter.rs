@@ -22,7 +22,11 @@ impl Meter {
 
     /// Takes the totals so far. `part`: how much is done, and of how much, where the end is known.
     pub fn show(&mut self, records: u64, bytes: u64, part: Option<(u64, u64)>) {
-        let Some(progress) = self.progress.as_mut().filter(|_| records > self.shown_records) else { return };
+        let Some(progress) = &mut self.progress else { return };
+        if records <= self.shown_records {
+            return;
+        }
+
         progress.show(|| {
             self.shown_records = records;
             format!("{} {}", self.verb, figures(records, bytes, part, Clock::system().elapsed() - self.begun))

@@ -145,8 +145,8 @@ pub async fn adopt(args: AdoptArgs) -> Outcome {
     let is_deleted =
         undelete::deleted(&mut cluster).await.unwrap_or_default().iter().any(|topic| topic.id == args.id);
     // The logs do not tell how long their records were to be kept.
-    for key in ["retention.ms", "retention.bytes"].into_iter().filter(|_| !is_deleted) {
-        if configs.iter().all(|(given, _)| given != key) {
+    for key in ["retention.ms", "retention.bytes"] {
+        if !is_deleted && configs.iter().all(|(given, _)| given != key) {
             message!("note: {name} gets {key}=-1, so that no record expires: ketcd topic alter sets another");
             configs.push((key.to_owned(), "-1".to_owned()));
         }

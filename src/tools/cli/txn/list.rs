@@ -37,7 +37,7 @@ struct ListedTransaction {
 pub async fn run(args: ListArgs) -> Outcome {
     let mut cluster = connect(&args.common.connect).await?;
     let version = cluster.first.version_of::<ListTransactionsRequest>()?;
-    let longer_than = args.longer_than.filter(|_| version >= 1);
+    let longer_than = if version >= 1 { args.longer_than } else { None };
     let request = ListTransactionsRequest::default()
         .with_state_filters(args.state.iter().map(|state| text(state)).collect())
         .with_duration_filter(

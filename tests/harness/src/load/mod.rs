@@ -345,8 +345,12 @@ impl Load {
 
 /// Starts the real clients one after the other, and waits for an acknowledged send of each: a JVM would otherwise miss the first faults.
 async fn start_agents(cluster: &impl Target, work: &Workload, history: &Arc<History>) -> Vec<Agent> {
+    if work.clients == 0 {
+        return Vec::new();
+    }
+
     let mut agents = Vec::new();
-    for family in Family::ALL.into_iter().filter(|_| work.clients > 0) {
+    for family in Family::ALL {
         let arguments = [
             "all".to_owned(),
             cluster.bootstraps().join(","),

@@ -243,7 +243,7 @@ proptest! {
         for (member, topic, partition) in pairs(&group.current) {
             let exists = group.topics.get(&topic).is_some_and(|t| (0..t.len() as i32).contains(&partition));
             let index = (0..members).find(|n| name(*n) == member);
-            if let Some(index) = index.filter(|_| exists && claimed.insert((topic, partition))) {
+if let Some(index) = index && exists && claimed.insert((topic, partition)) {
                 valid[index] += 1;
                 possessed.insert((member, topic, partition));
             }

@@ -75,7 +75,8 @@ impl ClassicGroup {
 
     /// For DescribeGroups. Contains protocol and metadata only if the group is stable.
     pub fn described(&self) -> DescribedGroup {
-        let chosen = self.protocol.as_deref().filter(|_| matches!(self.phase, Phase::Stable { .. }));
+        let is_stable = matches!(self.phase, Phase::Stable { .. });
+        let chosen = if is_stable { self.protocol.as_deref() } else { None };
         let members = self.members.iter().map(|(id, member)| DescribedMember {
             member: id.clone(),
             instance: member.instance.clone(),

@@ -90,7 +90,7 @@ impl<F: Fn(TopicId, i32) -> bool> Reconciliation<'_, F> {
         let mut waits = false;
         let topics: BTreeSet<TopicId> = self.target.keys().chain(current.assigned.keys()).copied().collect();
         for topic in topics {
-            let target = self.target.get(&topic).filter(|_| self.subscribed.contains(&topic));
+            let target = if self.subscribed.contains(&topic) { self.target.get(&topic) } else { None };
             let target = target.unwrap_or(&nothing.0);
             let assigned = current.assigned.get(&topic).unwrap_or(&nothing.1);
             for (partition, epoch) in assigned {

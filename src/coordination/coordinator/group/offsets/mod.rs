@@ -407,7 +407,8 @@ impl Offsets {
     /// Every committed offset, for a backup.
     pub fn saved(&self, image: &ClusterImage) -> Vec<SavedOffset> {
         let saved = self.table.iter().map(|(group, topic, partition, entry)| {
-            let by_name = image.topic_names.get(&**topic).filter(|_| entry.topic_id == TopicId::ZERO);
+            let by_name =
+                if entry.topic_id == TopicId::ZERO { image.topic_names.get(&**topic) } else { None };
             let group = group.clone();
             let topic = topic.clone();
             let topic_id = *by_name.unwrap_or(&entry.topic_id);

@@ -67,7 +67,7 @@ impl ShareGroup {
         // A member with another epoch may have lost the response with its assignment.
         let may_lack_it =
             has_new_assignment || request.topic_names.is_some() || request.epoch != self.assignment.epoch;
-        let assignment = current.filter(|_| may_lack_it);
+        let assignment = if may_lack_it { current } else { None };
         let interval_ms =
             context.settings.share.heartbeat_interval_ms.in_group(context.image.group_config(&self.group));
         let is_settled = self.version.epoch == self.assignment.epoch && self.running.is_none();

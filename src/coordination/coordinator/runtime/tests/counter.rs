@@ -118,8 +118,11 @@ impl Shard for Counters {
     }
 
     fn replay_marker(&mut self, producer: ProducerId, marker: EndMarker) {
-        for record in self.pending.remove(&producer).into_iter().flatten().filter(|_| marker.commits) {
-            self.replay(record, None);
+        let Some(pending) = self.pending.remove(&producer) else { return };
+        if marker.commits {
+            for record in pending {
+                self.replay(record, None);
+            }
         }
     }
 

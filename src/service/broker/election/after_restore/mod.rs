@@ -244,7 +244,11 @@ impl AfterRestore {
     pub(in crate::broker) fn held_values(&self) -> Option<Problem> {
         let image = self.cx.image();
         let is_first = image.brokers.keys().next().is_none_or(|first| *first == self.cx.id());
-        let held: Vec<_> = held::in_force(&image).map(|(_, value)| value).filter(|_| is_first).collect();
+        if !is_first {
+            return None;
+        }
+
+        let held: Vec<_> = held::in_force(&image).map(|(_, value)| value).collect();
         let source = &held.first()?.source;
         let what: Vec<&str> = held.iter().flat_map(|value| &value.what).map(String::as_str).collect();
         let text = format!(

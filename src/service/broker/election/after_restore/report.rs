@@ -97,8 +97,10 @@ impl AfterRestore {
 
     /// The value of [`RESTORED_REPLICAS_ENTRY`].
     pub fn report_replicas(&self) -> Vec<RestoredLog> {
-        let logs =
-            self.logs_of_replicas(&self.cx.image()).into_iter().filter(|_| !self.cx.metadata.is_fenced());
+        if self.cx.metadata.is_fenced() {
+            return Vec::new();
+        }
+        let logs = self.logs_of_replicas(&self.cx.image()).into_iter();
         logs.filter_map(|(partition, log)| Some(restored_log(partition, log?))).collect()
     }
 

@@ -205,9 +205,11 @@ impl FetchSessions {
         now: Duration,
     ) -> bool {
         while slots.by_id.len() + count > self.slots_max || slots.size_bytes + size_bytes > self.bytes_max {
-            let unused = slots.oldest(|slot| slot.is_unused_for(UNUSED_WHILE_FULL, now));
-            let consumers = || slots.oldest(|slot| !slot.is_followers).filter(|_| is_followers);
-            match unused.or_else(consumers) {
+            let mut evicted = slots.oldest(|slot| slot.is_unused_for(UNUSED_WHILE_FULL, now));
+            if evicted.is_none() && is_followers {
+                evicted = slots.oldest(|slot| !slot.is_followers);
+            }
+            match evicted {
                 Some(id) => slots.remove(id),
                 None => return false,
             }

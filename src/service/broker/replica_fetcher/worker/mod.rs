@@ -126,7 +126,7 @@ impl Worker {
         let mut failures = 0;
         loop {
             self.apply_changes();
-            let address = self.inbox.address().filter(|_| !self.parts.is_empty());
+            let address = if self.parts.is_empty() { None } else { self.inbox.address() };
             let Some(address) = address else {
                 failures = 0;
                 self.forget_failed_connection();

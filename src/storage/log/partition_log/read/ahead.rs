@@ -48,8 +48,11 @@ impl Log {
         let file =
             log_dir.volume.open_to_send(&SegmentFile::Log.path(&self.directory(), segment.base_offset()));
         // Otherwise the name may belong to another file by now.
-        if let Some(file) = file.filter(|_| !segment.is_replaced() && self.has_segment(segment)).map(Arc::new)
+        if let Some(file) = file
+            && !segment.is_replaced()
+            && self.has_segment(segment)
         {
+            let file = Arc::new(file);
             segment.set_sendable_file(&file);
             log_dir.sendable_files.lock().push(file);
         }
@@ -65,7 +68,10 @@ impl Log {
                 cursor: Some(cursor),
             };
             let Ok(read) = self.retry(|| self.read_now(cursor.offset, &options)) else { return };
-            let Some(next) = read.cursor.filter(|_| read.size_bytes > 0) else { return };
+            let Some(next) = read.cursor else { return };
+            if read.size_bytes == 0 {
+                return;
+            }
             (cursor, bytes) = (next, bytes.saturating_sub(read.size_bytes));
         }
     }

@@ -357,7 +357,8 @@ impl Log {
             let chunk = map
                 .slice(position as usize..cut as usize)
                 .ok_or_else(|| BlockingIo::Segment(Arc::clone(segment)))?;
-            if let Some(file) = file.filter(|_| self.may_send_from_file(segment, position..cut, next_offset))
+            if let Some(file) = file
+                && self.may_send_from_file(segment, position..cut, next_offset)
             {
                 read.files.add(&chunk, MappedFile { file, map: Map::clone(&map) });
             }

@@ -308,7 +308,7 @@ fn recover_segments(
             log.check_damage(&map, base, &found, later)??;
         }
         drop(map);
-        let continued = next_base.filter(|_| continues);
+        let continued = if continues { next_base } else { None };
         let keeps_size = has_readers && continued.is_none();
         let file = match continued {
             Some(_) if is_whole => file,

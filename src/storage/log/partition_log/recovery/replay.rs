@@ -61,7 +61,7 @@ impl Replay {
         let map = log.log_dir().volume.open_file(&path)?.map(segment.size_bytes() as usize)?;
         scan(&map, ScanOptions::known(segment.base_offset()), |header, batch| {
             if header.base_offset >= from {
-                let body = batch.get(BATCH_HEADER_BYTES..).filter(|_| header.is_control());
+                let body = if header.is_control() { batch.get(BATCH_HEADER_BYTES..) } else { None };
                 let marker = body.and_then(|body| EndMarker::read(header, body));
                 let change = self.producers.replay(header, marker, self.now);
                 aborted.extend(change.and_then(|change| self.undecided.apply(change)));

@@ -236,10 +236,8 @@ impl Log {
     }
 
     fn is_too_old(&self, segment: &Arc<Segment>, config: &TopicConfig, now: Millis) -> bool {
-        let Some(retention_ms) = config.retention_ms.filter(|_| applies_retention(config)) else {
-            return false;
-        };
-        now.saturating_sub(self.last_written_of(segment)) > retention_ms
+        let Some(retention_ms) = config.retention_ms else { return false };
+        applies_retention(config) && now.saturating_sub(self.last_written_of(segment)) > retention_ms
     }
 
     /// The time from which a segment ages: its largest timestamp or, if its records have no timestamps, the last write of its file

@@ -130,7 +130,11 @@ impl Member {
         let new =
             self.read.iter().filter(|(partition, offset)| self.committed.get(partition) != Some(offset));
         let mut new: BTreeMap<i32, i64> = new.map(|(partition, offset)| (*partition, *offset)).collect();
-        let Some(generation) = self.generation.filter(|_| !new.is_empty()) else { return Ok(true) };
+        let Some(generation) = self.generation else { return Ok(true) };
+        if new.is_empty() {
+            return Ok(true);
+        }
+
         let offsets = Offsets::from([(topic.to_owned(), new.clone())]);
         let response = commit_as(cluster, &self.group, (&self.id, generation), &offsets).await?;
         let is_stored =

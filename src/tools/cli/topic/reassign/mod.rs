@@ -74,7 +74,9 @@ pub async fn run(args: ReassignArgs) -> Outcome {
     let mut cluster = connect(&args.common.connect).await?;
     let is_change =
         !args.partitions.is_empty() || args.replication_factor.is_some() || !args.brokers.is_empty();
-    if let Some(topic) = args.topic.as_deref().filter(|_| args.cancel) {
+    if args.cancel
+        && let Some(topic) = args.topic.as_deref()
+    {
         let moving = running(&mut cluster, Some(topic)).await?;
         let targets = moving.iter().map(|one| (one.partition, None)).collect();
         alter(&mut cluster, topic, targets, "cancelled").await?;
@@ -84,7 +86,7 @@ pub async fn run(args: ReassignArgs) -> Outcome {
             .output
             .print(&moving, |_| Screen::line(format!("{topic}: cancelled the moves of {partitions}")));
     }
-    if let Some(topic) = args.topic.as_deref().filter(|_| is_change) {
+    if is_change && let Some(topic) = args.topic.as_deref() {
         let moves = moves(&mut cluster, topic, &args).await?;
         warn_without_spare(&mut cluster, topic, &moves).await;
         if !args.dry_run {

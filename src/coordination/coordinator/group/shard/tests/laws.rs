@@ -238,8 +238,8 @@ impl Model {
 
     fn transaction_ended(&mut self, producer: i64, commits: bool) {
         for group in GROUPS {
-            let Some(written) = self.pending.remove(&(producer, group)).filter(|_| commits) else { continue };
-            if self.committed.get(group).is_none_or(|committed| committed.at < written.at) {
+            let Some(written) = self.pending.remove(&(producer, group)) else { continue };
+            if commits && self.committed.get(group).is_none_or(|committed| committed.at < written.at) {
                 self.committed.insert(group, written);
             }
         }
