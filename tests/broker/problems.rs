@@ -5,7 +5,7 @@ use harness::eventually;
 use ketcd::client::BrokerConn;
 use ketcd::client::messages::DescribeConfigsRequest;
 use ketcd::client::messages::describe_configs_request::DescribeConfigsResource;
-use ketcd::client::reports::PROBLEMS_ENTRY;
+use ketcd::client::reports::PROBLEMS;
 use ketcd::config::CleanerConfig;
 use ketcd::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use ketcd::protocol::records::{BatchBuilder, NewRecord};
@@ -21,7 +21,7 @@ async fn problems(peer: &mut BrokerConn) -> Vec<(String, u64)> {
     let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
     let response = peer.call(&request).await.unwrap();
     let entry =
-        response.results[0].configs.iter().find(|entry| entry.name.as_str() == PROBLEMS_ENTRY).unwrap();
+        response.results[0].configs.iter().find(|entry| entry.name.as_str() == PROBLEMS.name).unwrap();
     assert!(entry.read_only);
     let problems: Vec<serde_json::Value> = serde_json::from_str(entry.value.as_ref().unwrap()).unwrap();
     let of =

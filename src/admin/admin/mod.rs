@@ -17,6 +17,5 @@ pub mod txn;
 pub mod user;
 pub mod wait;
 pub mod why;
-pub mod words;
 
 pub use error::{Error, ErrorKind, Outcome};

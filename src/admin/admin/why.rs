@@ -2,7 +2,7 @@
 
 use super::prelude::*;
 use crate::client::admin::configs::{self, Resource};
-use crate::client::reports::{PartitionReport, WHY_ENTRY};
+use crate::client::reports::{PartitionReport, WHY};
 
 /// Asks the bootstrap broker about a partition of the topic `name`.
 pub async fn from_broker(cluster: &mut Cluster, name: &str, index: usize) -> Outcome<PartitionReport> {
@@ -10,11 +10,10 @@ pub async fn from_broker(cluster: &mut Cluster, name: &str, index: usize) -> Out
     if index >= partitions {
         return Err(no_such_partition(name, partitions));
     }
-    let key = format!("{WHY_ENTRY}{index}");
+    let key = WHY.name_for(index);
     let values =
         configs::describe_one(&mut cluster.first, &Resource::Topic(name.to_owned()), Some(&[&key])).await?;
-    let report =
-        values.into_iter().find(|one| one.key == key).and_then(|one| serde_json::from_str(&one.value?).ok());
+    let report = values.into_iter().find(|one| one.key == key).and_then(|one| WHY.decode(&one.value?).ok());
     report.ok_or_else(|| {
         Error::failure("this broker does not say why a partition has changed").at(cluster.address()).help(
             format!(

@@ -14,7 +14,7 @@ use super::messages::{
     ApiVersionsRequest, BrokerId, DescribeConfigsRequest, ListGroupsRequest, ListOffsetsRequest,
     MetadataRequest, OffsetFetchRequest,
 };
-use super::reports::{LINK_ENTRY, LinkProbe, LinkReport};
+use super::reports::{LINK, LinkProbe, LinkReport};
 use super::{BrokerConn, ClientError};
 use crate::protocol::apis;
 use crate::protocol::codec::message::FRAME_BYTES;
@@ -99,9 +99,9 @@ impl BrokerConn {
         id: i32,
         probe: &LinkProbe,
     ) -> Result<Option<LinkReport>, ClientError> {
-        let name = format!("{LINK_ENTRY}{}", serde_json::json!(probe));
+        let name = LINK.name_for(serde_json::json!(probe));
         let report = self.broker_config_entry(id, &name).await?;
-        Ok(report.and_then(|json| serde_json::from_str(&json).ok()))
+        Ok(report.and_then(|json| LINK.decode(&json).ok()))
     }
 
     /// The leaders of all partitions.

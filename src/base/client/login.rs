@@ -89,8 +89,10 @@ impl BrokerConn {
     ) -> Result<Credentials, ClientError> {
         let mut current = credentials.clone();
         if let Some(tokens) = &bearer.tokens {
-            current.password =
-                tokens.token().await.map_err(|why| self.login_failed(credentials.mechanism, why))?;
+            current.password = tokens
+                .token()
+                .await
+                .map_err(|error| self.login_failed(credentials.mechanism, error.to_string()))?;
         }
         Ok(current)
     }

@@ -129,8 +129,8 @@ fn read_variables(variables: &BTreeMap<String, String>, merger: &mut Merger<'_>)
     match location.load(&**merger.read) {
         Ok(file) => merger.settings.jaas_file = file,
         // The file may be meant only for ZooKeeper, so the broker starts if it can do without.
-        Err(why) => merger.problems.push(
-            Problem::warning(why)
+        Err(error) => merger.problems.push(
+            Problem::warning(error.to_string())
                 .at(&Origin::Env { name: location.variable.to_owned() })
                 .detail("the users in this file cannot log in"),
         ),

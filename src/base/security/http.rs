@@ -48,7 +48,7 @@ pub enum FetchError {
 }
 
 impl FetchError {
-    fn permanent(error: impl ToString) -> Self {
+    pub(super) fn permanent(error: impl ToString) -> Self {
         Self::Permanent(error.to_string())
     }
 
@@ -127,9 +127,7 @@ impl HttpClient {
     ) -> BoxFuture<'a, Result<Vec<u8>, FetchError>> {
         Box::pin(async move {
             if let Some(path) = url.strip_prefix("file:") {
-                return read_file(path.strip_prefix("//").unwrap_or(path))
-                    .await
-                    .map_err(FetchError::Permanent);
+                return read_file(path.strip_prefix("//").unwrap_or(path)).await;
             }
             let first: Uri = url.parse().map_err(FetchError::permanent)?;
             let mut url = first.clone();
@@ -142,9 +140,7 @@ impl HttpClient {
                 let late = |_| FetchError::Temporary(format!("no response within {TIMEOUT:?}"));
                 match tokio::time::timeout(TIMEOUT, self.request(&url, login, form)).await.map_err(late)?? {
                     FetchOutcome::Content(content) => return Ok(content),
-                    FetchOutcome::Redirect(location) => {
-                        url = redirected(&url, &location).map_err(FetchError::Permanent)?
-                    }
+                    FetchOutcome::Redirect(location) => url = redirected(&url, &location)?,
                 }
             }
             Err(FetchError::Permanent(format!("more than {REDIRECTS_MAX} redirects")))
@@ -220,11 +216,11 @@ fn without_login(url: &Uri) -> Result<Url, FetchError> {
     Ok(url)
 }
 
-async fn read_file(path: &str) -> Result<Vec<u8>, String> {
+async fn read_file(path: &str) -> Result<Vec<u8>, FetchError> {
     let path = Path::new(path).to_owned();
     let read = task::spawn_blocking(move || sys::files::read::small(&path, BYTES_MAX as u64)).await;
-    let bytes = read.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
-    text_file::decode(bytes).map(String::into_bytes).map_err(|error| error.to_string())
+    let bytes = read.map_err(FetchError::permanent)?.map_err(FetchError::permanent)?;
+    text_file::decode(bytes).map(String::into_bytes).map_err(FetchError::permanent)
 }
 
 enum FetchOutcome {
@@ -260,17 +256,18 @@ async fn outcome_of(mut response: Response) -> Result<FetchOutcome, FetchError> 
 }
 
 /// The target of a redirect. It never leaves HTTPS: anyone on the way could then supply the keys.
-fn redirected(from: &Uri, location: &str) -> Result<Uri, String> {
+fn redirected(from: &Uri, location: &str) -> Result<Uri, FetchError> {
     let resolve = || {
         let base = from.to_string();
         let target = UriReferenceStr::new(location).ok()?.resolve_against(UriAbsoluteStr::new(&base).ok()?);
         target.to_string().parse::<Uri>().ok()
     };
-    let to = resolve()
-        .ok_or_else(|| format!("a redirect leads to {location:?}, which is not the URL of a server"))?;
+    let to = resolve().ok_or_else(|| {
+        FetchError::Permanent(format!("a redirect leads to {location:?}, which is not the URL of a server"))
+    })?;
     match (from.scheme_str(), to.scheme_str()) {
         (_, Some("https")) | (Some("http"), Some("http")) => Ok(to),
-        _ => Err(format!("a redirect leads to {to}, which is not HTTPS")),
+        _ => Err(FetchError::Permanent(format!("a redirect leads to {to}, which is not HTTPS"))),
     }
 }
 

@@ -72,19 +72,42 @@ impl PartialEq for MappingRules {
 
 impl Eq for MappingRules {}
 
+#[derive(Debug, thiserror::Error)]
+#[error("{rest:?} {cause}")]
+pub struct MalformedRules {
+    /// The text from the mistake on.
+    rest: String,
+    cause: RuleError,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum RuleError {
+    #[error("follows a rule without a comma")]
+    NoComma,
+    #[error("begins neither with RULE: nor with DEFAULT")]
+    UnknownKeyword,
+    #[error("has no / after its pattern")]
+    UnendedPattern,
+    #[error("has no / after its replacement")]
+    UnendedReplacement,
+    #[error("has no valid pattern: {0}")]
+    InvalidPattern(#[from] regex::Error),
+}
+
 impl MappingRules {
     /// Parses `RULE:pattern/replacement/` with an optional `L` or `U`, and `DEFAULT`, separated by commas.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, MalformedRules> {
         let mut rules = Vec::new();
         let mut rest = text.trim();
         while !rest.is_empty() {
-            let (rule, after) = parse_rule(rest).map_err(|why| format!("{rest:?} {why}"))?;
+            let (rule, after) =
+                parse_rule(rest).map_err(|cause| MalformedRules { rest: rest.to_owned(), cause })?;
             rules.push(rule);
             rest = after.trim_start();
             rest = match rest.strip_prefix(',') {
                 Some(next) => next.trim_start(),
                 None if rest.is_empty() => rest,
-                None => return Err(format!("{rest:?} follows a rule without a comma")),
+                None => return Err(MalformedRules { rest: rest.to_owned(), cause: RuleError::NoComma }),
             };
         }
         Ok(if rules.is_empty() { Self::default() } else { Self(rules) })
@@ -107,20 +130,19 @@ impl MappingRules {
     }
 }
 
-fn parse_rule(text: &str) -> Result<(Rule, &str), String> {
+fn parse_rule(text: &str) -> Result<(Rule, &str), RuleError> {
     if let Some(after) = text.strip_prefix("DEFAULT") {
         return Ok((Rule::Default, after));
     }
-    let rule = text.strip_prefix("RULE:").ok_or("begins neither with RULE: nor with DEFAULT")?;
-    let (pattern, rest) = until_slash(rule).ok_or("has no / after its pattern")?;
-    let (replacement, rest) = until_slash(rest).ok_or("has no / after its replacement")?;
+    let rule = text.strip_prefix("RULE:").ok_or(RuleError::UnknownKeyword)?;
+    let (pattern, rest) = until_slash(rule).ok_or(RuleError::UnendedPattern)?;
+    let (replacement, rest) = until_slash(rest).ok_or(RuleError::UnendedReplacement)?;
     let (case, rest) = match rest.chars().next() {
         Some('L') => (Case::Lower, rest.get(1..).unwrap_or_default()),
         Some('U') => (Case::Upper, rest.get(1..).unwrap_or_default()),
         _ => (Case::Same, rest),
     };
-    let pattern =
-        Regex::new(&format!("^(?:{pattern})$")).map_err(|error| format!("has no valid pattern: {error}"))?;
+    let pattern = Regex::new(&format!("^(?:{pattern})$"))?;
     Ok((Rule::Replace { pattern, replacement: with_braces(&replacement), case }, rest))
 }
 

@@ -21,5 +21,6 @@ pub use files::lock::DirectoryLock;
 pub use files::map::Map;
 pub use files::sendfile::{FilesOfSlices, MappedFile, SendableFile};
 pub use volume::data_file::DataFile;
+#[cfg(any(test, feature = "testing"))]
 pub use volume::faults::Faults;
 pub use volume::{Space, Volume};

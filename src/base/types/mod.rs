@@ -21,6 +21,7 @@ pub mod rules;
 pub mod task;
 pub mod text;
 pub mod throttle;
+pub mod words;
 
 pub use clock::{Clock, Millis};
 pub use enumeration::enumeration;

@@ -4,6 +4,7 @@
 //! is not synced: a lease is ended only within one boot of the host, where the page cache survives the process, and
 //! with a slightly older revision a rollback is only detected a little later.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -106,11 +107,9 @@ struct Inner {
 const WRITE_MAX: Duration = Duration::from_millis(500);
 
 /// An empty file, which a power failure can leave behind, counts as missing.
-fn read(path: &Path) -> Result<PersistedSession, String> {
-    match small_file::read_if_present(path).map_err(|error| error.to_string())? {
-        Some(bytes) if bytes.iter().any(|byte| *byte != 0) => {
-            serde_json::from_slice(&bytes).map_err(|error| error.to_string())
-        }
+fn read(path: &Path) -> io::Result<PersistedSession> {
+    match small_file::read_if_present(path)? {
+        Some(bytes) if bytes.iter().any(|byte| *byte != 0) => Ok(serde_json::from_slice(&bytes)?),
         _ => Ok(PersistedSession::default()),
     }
 }
@@ -126,11 +125,11 @@ impl StateFile {
     /// Errors: [`MetadataError::StateFile`] if it cannot be read or has another format.
     pub fn open(directory: &Path) -> Result<Self, MetadataError> {
         let path = directory.join(FILE_NAME);
-        let failed = |why: String| MetadataError::StateFile { path: path.clone(), why };
+        let failed =
+            |error: io::Error| MetadataError::StateFile { path: path.clone(), why: error.to_string() };
         let mut state = read(&path).map_err(failed)?;
         let written = Mutex::new(state.clone());
-        let directory_identity =
-            small_file::directory_identity(directory).map_err(|error| failed(error.to_string()))?;
+        let directory_identity = small_file::directory_identity(directory).map_err(failed)?;
         if state.directory_identity != directory_identity {
             state.lease = 0;
         }

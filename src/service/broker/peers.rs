@@ -11,6 +11,7 @@ use tokio::runtime::{self, Handle};
 
 use super::context::BrokerContext;
 use super::context::links::PROBE_INTERVAL;
+use crate::client::reports::Report;
 use crate::client::{BrokerConn, ClientError, Request};
 use crate::metadata::image::BrokerImage;
 use crate::security::client::ClientSecurity;
@@ -94,14 +95,15 @@ impl Peers {
         self.cx.image().brokers.keys().copied().filter(|id| *id != self.cx.id()).collect()
     }
 
-    /// Reads a list that every other registered broker reports as the entry `name` of its configuration.
+    /// Reads a list that every other registered broker reports. A version that lacks the report has an empty one.
     pub(super) async fn lists_of_others<T: DeserializeOwned>(
         &self,
-        name: &str,
+        report: &Report<Vec<T>>,
     ) -> Vec<(BrokerId, Result<Vec<T>, String>)> {
         let lists = self.others().into_iter().map(|id| async move {
-            let list = match self.ask_broker(id, &ReadReport(id, name)).await {
-                Ok(json) => serde_json::from_str(json.as_deref().unwrap_or("[]"))
+            let list = match self.ask_broker(id, &ReadReport { broker: id, name: report.name }).await {
+                Ok(json) => report
+                    .decode(json.as_deref().unwrap_or("[]"))
                     .map_err(|error| format!("broker {id} returns an unreadable list: {error}")),
                 // Without an error, its session has ended since the list was made.
                 Err(error) => Err(format!("broker {id} does not respond: {}", error?)),
@@ -113,13 +115,16 @@ impl Peers {
 }
 
 /// Reads an entry of a broker's configuration.
-pub(super) struct ReadReport<'a>(pub BrokerId, pub &'a str);
+pub(super) struct ReadReport<'a> {
+    pub broker: BrokerId,
+    pub name: &'a str,
+}
 
 impl BrokerRequest for ReadReport<'_> {
     type Response = Option<String>;
 
     async fn send(&self, peer: &mut BrokerConn) -> Result<Self::Response, ClientError> {
-        peer.broker_config_entry(self.0.get(), self.1).await
+        peer.broker_config_entry(self.broker.get(), self.name).await
     }
 }
 

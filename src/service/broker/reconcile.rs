@@ -297,7 +297,7 @@ impl Reconciler {
                         let partition = Partition::new(name, source.id, log, clock, isr_checks);
                         // Whether the replica was assigned here before this process started.
                         let was_here = !state.adding.contains(&me.id) && is_older;
-                        let is_given_up = image.are_logs_lost() && image.is_from_backup(source, state);
+                        let is_given_up = image.is_restored_from_bucket() && image.is_from_backup(source, state);
                         if was_here && !is_given_up && self.cx.log_dirs.misses_files(partition.log()) {
                             drop(partition.take_offline(OfflineReason::Gone));
                             self.missing_logs += 1;

@@ -1,6 +1,6 @@
 //! Stray logs: logs whose topic is not in etcd. An operator can adopt or delete them.
 //!
-//! Every broker lists its stray logs in the read-only entry [`STRAYS_ENTRY`] of its configuration. A topic can adopt the logs of a
+//! Every broker lists its stray logs in the read-only entry [`STRAYS`] of its configuration. A topic can adopt the logs of a
 //! topic id ([`super::admin::adoption`]); a deletion of that topic id deletes them.
 
 use std::collections::BTreeSet;
@@ -12,7 +12,7 @@ use tokio::sync::OnceCell;
 
 use super::context::BrokerContext;
 use super::peers::Peers;
-use crate::client::reports::{STRAYS_ENTRY, StrayLog};
+use crate::client::reports::{STRAYS, StrayLog};
 use crate::log::{Extent, Stray};
 use crate::metadata::image::ClusterImage;
 use crate::types::{BrokerId, TopicId, TopicName, TopicPartition};
@@ -131,7 +131,7 @@ impl StrayLogs {
         let own = self.cx.log_dirs.on_storage_thread(move || here.stray_logs()).await;
         let mut found = ClusterStrays::default();
         found.logs.extend(own.into_iter().map(|stray| (self.cx.id(), stray)));
-        for (id, strays) in self.peers.lists_of_others::<StrayLog>(STRAYS_ENTRY).await {
+        for (id, strays) in self.peers.lists_of_others(&STRAYS).await {
             match strays {
                 Ok(strays) => found.logs.extend(strays.into_iter().map(|stray| (id, stray))),
                 Err(why) => found.incomplete = Some(why),

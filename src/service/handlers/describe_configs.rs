@@ -14,19 +14,14 @@ use kafka_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 
 use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
+use super::dispatch::reports::{self, BROKER_REPORTS, BrokerReport};
 use super::dispatch::wire::{config_entity, keep_first, text};
 use crate::broker::admin::configs::entries;
 use crate::broker::admin::topics::not_found;
-use crate::broker::controller::rebalance_preview;
-use crate::broker::election::by_logs;
 use crate::broker::errors::ApiError;
 use crate::broker::reports::why;
-use crate::broker::{Broker, links, tiering};
-use crate::client::reports::{
-    DELETED_TOPICS_ENTRY, LINK_ENTRY, LOGS_ENTRY, NODES_ENTRY, PREVIEW_ENTRY, PROBLEMS_ENTRY, REMOVALS_ENTRY,
-    RESTORED_LOGS_ENTRY, RESTORED_REPLICAS_ENTRY, STATUS_ENTRY, STRAYS_ENTRY, TIERS_ENTRY, WARNINGS_ENTRY,
-    WHY_ENTRY,
-};
+use crate::broker::tiering;
+use crate::client::reports::{TIERS, WHY};
 use crate::config::key::Kind;
 use crate::config::{ConfigRow, ConfigSource};
 use crate::metadata::image::ConfigEntity;
@@ -39,7 +34,7 @@ impl AsyncApi for DescribeConfigsRequest {
 
     async fn handle(mut self, context: RequestContext, access: Access) -> Self::Response {
         keep_first(&mut self.resources, |one| (one.resource_type, one.resource_name.clone()));
-        let reports = reports(&context, &access, &self.resources).await;
+        let reports = own_reports(&context, &access, &self.resources).await;
         let synonyms = self.include_synonyms;
         let documentation = self.include_documentation;
         let mut results = Vec::with_capacity(self.resources.len());
@@ -73,130 +68,36 @@ fn report_for_broker(
     resource: &DescribeConfigsResource,
 ) -> Option<DescribeConfigsResourceResult> {
     let [name] = resource.configuration_keys.as_deref()? else { return None };
-    let mut entries = [LINK_ENTRY, LOGS_ENTRY, REMOVALS_ENTRY].into_iter();
-    let (entry, argument) = entries.find_map(|entry| Some((entry, name.strip_prefix(entry)?)))?;
-    access.cluster(Operation::ClusterAction).ok()?;
+    if !reports::has_argument(name) {
+        return None;
+    }
 
-    let broker = &context.broker;
-    let report = match entry {
-        LINK_ENTRY => {
-            serde_json::to_string(&links::respond(&broker.cx, &serde_json::from_str(argument).ok()?))
-        }
-        LOGS_ENTRY => serde_json::to_string(&by_logs::report(
-            &broker.cx,
-            &serde_json::from_str::<Vec<_>>(argument).ok()?,
-        )),
-        _ => serde_json::to_string(
-            &broker.reports.own_removals(&TopicPartition::from_directory_name(argument)?),
-        ),
-    };
-    Some(read_only((name.to_string(), report.ok()?)))
+    access.cluster(Operation::ClusterAction).ok()?;
+    let report = reports::with_argument(&context.broker, name)?;
+    Some(read_only((name.to_string(), report)))
 }
 
 /// What this broker reports about itself, as far as the request asks for it.
-async fn reports(
+async fn own_reports(
     context: &RequestContext,
     access: &Access,
     resources: &[DescribeConfigsResource],
 ) -> Vec<ConfigRow> {
-    let is_wanted = |report: &&Report| {
-        let is_wanted = if report.only_by_name { is_named } else { is_asked };
+    let is_wanted = |report: &&BrokerReport| {
+        let is_wanted = if report.is_only_by_name() { is_named } else { is_asked };
         resources.iter().any(|resource| {
             let entity = entity(access, resource);
             entity.is_ok_and(|entity| entity == ConfigEntity::Broker(context.broker.id()))
                 && is_wanted(resource, report.name)
         })
     };
-    let wanted: Vec<&'static Report> = REPORTS.iter().filter(is_wanted).collect();
+    let wanted: Vec<&'static BrokerReport> = BROKER_REPORTS.iter().filter(is_wanted).collect();
     if wanted.is_empty() {
         return Vec::new();
     }
     let broker = Arc::clone(&context.broker);
     let rows = move || wanted.into_iter().map(|report| report.row(&broker)).collect();
     context.broker.cx.log_dirs.describe(rows).await
-}
-
-/// An entry that this broker reports about itself. Every Kafka client can read it.
-struct Report {
-    name: &'static str,
-    /// The entry is returned only if it is requested by name, because it is expensive.
-    only_by_name: bool,
-    /// As JSON. May wait for a disk.
-    value: fn(&Broker) -> serde_json::Result<String>,
-    documentation: &'static str,
-}
-
-const REPORTS: &[Report] = &[
-    Report {
-        name: PROBLEMS_ENTRY,
-        only_by_name: false,
-        value: |broker| serde_json::to_string(&broker.reports.problems()),
-        documentation: "Problems of this broker that an operator should solve, as JSON; not a setting",
-    },
-    Report {
-        name: WARNINGS_ENTRY,
-        only_by_name: true,
-        value: |broker| serde_json::to_string(&broker.reports.warnings()),
-        documentation: "Risks that this broker sees and that are not yet failures, as JSON; not a setting",
-    },
-    Report {
-        name: STATUS_ENTRY,
-        only_by_name: true,
-        value: |broker| serde_json::to_string(&broker.reports.status()),
-        documentation: "Version of this broker and its traffic in the last ten minutes, as JSON; not a setting",
-    },
-    Report {
-        name: NODES_ENTRY,
-        only_by_name: true,
-        value: |broker| serde_json::to_string(&broker.reports.nodes()),
-        documentation: "The node (broker.node) of each registered broker that has one, as JSON; not a setting",
-    },
-    Report {
-        name: STRAYS_ENTRY,
-        only_by_name: true,
-        value: |broker| serde_json::to_string(&broker.strays.stray_logs()),
-        documentation: "Logs on this broker whose topic is not in etcd, as JSON; not a setting",
-    },
-    Report {
-        name: DELETED_TOPICS_ENTRY,
-        only_by_name: true,
-        value: |broker| serde_json::to_string(&broker.admin.deleted_topics()),
-        documentation: "Deleted topics that can be undeleted, as JSON; not a setting",
-    },
-    Report {
-        name: RESTORED_LOGS_ENTRY,
-        only_by_name: true,
-        value: |broker| serde_json::to_string(&[broker.restore.report_logs()]),
-        documentation: "All logs on this broker that a restore of etcd concerns, as JSON; not a setting",
-    },
-    Report {
-        name: RESTORED_REPLICAS_ENTRY,
-        only_by_name: true,
-        value: |broker| serde_json::to_string(&broker.restore.report_replicas()),
-        documentation: "Logs on this broker that elect leaders after a restore of etcd, as JSON; not a setting",
-    },
-    Report {
-        name: PREVIEW_ENTRY,
-        only_by_name: true,
-        value: |broker| serde_json::to_string(&rebalance_preview::of(&broker.cx)),
-        documentation: "What a rebalance of the cluster would move now, as JSON; not a setting",
-    },
-];
-
-impl Report {
-    /// Reported as a default, so that tools that compare configurations ignore it.
-    fn row(&self, broker: &Broker) -> ConfigRow {
-        ConfigRow {
-            name: self.name,
-            value: (self.value)(broker).ok(),
-            read_only: true,
-            source: ConfigSource::Default,
-            sensitive: false,
-            synonyms: Vec::new(),
-            kind: Kind::String,
-            documentation: self.documentation,
-        }
-    }
 }
 
 fn entity(access: &Access, resource: &DescribeConfigsResource) -> Result<ConfigEntity, ApiError> {
@@ -252,7 +153,7 @@ async fn without_keys(
     resource: &DescribeConfigsResource,
 ) -> Result<Vec<(String, String)>, ApiError> {
     let mut keys = resource.configuration_keys.iter().flatten();
-    let asked = keys.find_map(|key| Some((key, key.strip_prefix(WHY_ENTRY)?.parse::<usize>().ok()?)));
+    let asked = keys.find_map(|key| Some((key, WHY.argument_in(key)?.parse::<usize>().ok()?)));
     let image = context.broker.image();
     match (entity(access, resource)?, asked) {
         (ConfigEntity::Applied(name), _) if name == stored::OBJECT => {
@@ -272,12 +173,12 @@ async fn without_keys(
             let mut report = why::report(&image, topic, index, state, &trail);
             report.removals =
                 context.broker.reports.removals(&TopicPartition::new(name, report.partition)).await;
-            Ok(vec![(key.to_string(), serde_json::to_string(&report).unwrap_or_default())])
+            Ok(vec![(key.to_string(), WHY.encode(&report))])
         }
-        (ConfigEntity::Topic(name), None) if is_named(resource, TIERS_ENTRY) => {
+        (ConfigEntity::Topic(name), None) if is_named(resource, TIERS.name) => {
             let held = context.broker.cx.partitions.topic(name.as_str());
             let tiers = held.map(|topic| tiering::reports(&topic)).unwrap_or_default();
-            Ok(vec![(TIERS_ENTRY.to_owned(), serde_json::to_string(&tiers).unwrap_or_default())])
+            Ok(vec![(TIERS.name.to_owned(), TIERS.encode(&tiers))])
         }
         _ => Ok(Vec::new()),
     }

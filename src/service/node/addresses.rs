@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::last_error::LastError;
 use crate::broker::context::BrokerContext;
-use crate::client::reports::ProblemKind;
+use crate::client::reports::{Message, Problem, ProblemKind};
 use crate::config::{AdvertisedListener, BrokerConfig};
 use crate::metadata::image::Endpoint;
 use crate::net::{self, ConnectError};
@@ -86,8 +86,7 @@ pub async fn check(cx: Arc<BrokerContext>, stop: CancellationToken) {
             let refused = failed.as_ref().filter(|(_, error)| matches!(error, ConnectError::Refused(_)));
             refusals = if refused.is_some() { refusals + 1 } else { 0 };
             let reported = if refusals >= REFUSALS_REPORTED { refused } else { None };
-            let problem = reported.map(|(endpoint, _)| (1, refusal(endpoint)));
-            cx.health.set_problem(ProblemKind::AddressRefused, problem);
+            cx.health.set(ProblemKind::AddressRefused, reported.map(|(endpoint, _)| refusal(endpoint)));
             accepted = if failed.is_none() { endpoints.clone() } else { Vec::new() };
         }
         if stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_none() {
@@ -114,9 +113,11 @@ async fn first_failure(endpoints: &[Endpoint]) -> Option<(&Endpoint, ConnectErro
     None
 }
 
-fn refusal(Endpoint { listener, host, port, .. }: &Endpoint) -> String {
-    format!(
-        "it advertises {listener}://{host}:{port}, where connections are refused: clients of that listener do not reach it; on Kubernetes, \
-         add the Service with this node port"
-    )
+fn refusal(Endpoint { listener, host, port, .. }: &Endpoint) -> Problem {
+    Message {
+        fact: &format!("it advertises {listener}://{host}:{port}, where connections are refused"),
+        consequence: "clients of that listener do not reach it",
+        repair: "correct advertised.listeners. On Kubernetes, add the Service with this node port",
+    }
+    .of(ProblemKind::AddressRefused, 1)
 }

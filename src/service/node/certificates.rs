@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::security::Security;
 use crate::broker::context::BrokerContext;
-use crate::client::reports::{ProblemKind, WarningKind};
+use crate::client::reports::{Message, Problem, ProblemKind};
 use crate::config::BrokerConfig;
 use crate::metadata::image::Endpoint;
 use crate::security::tls::{Summary, TlsError, handshake};
@@ -31,7 +31,7 @@ type InUse = (String, Summary);
 
 /// Why a broker cannot connect to itself on the listener between brokers.
 struct Unreachable {
-    text: String,
+    problem: Problem,
     /// The certificate is self-signed, so the trust stores of the other brokers may have it although this one does not.
     may_work_for_others: bool,
 }
@@ -45,7 +45,7 @@ impl Security {
         let advertised = keys.advertised_listeners.iter().find(|one| Some(one.name.as_str()) == listener);
         let unreachable = advertised.and_then(|one| self.connect_to_itself(&one.name, &one.host));
         let found = [invalid(&in_use, now_ms), expiring(&in_use, now_ms)].into_iter().flatten();
-        found.map(|(_, text)| text).chain(unreachable.map(|one| one.text)).collect()
+        found.chain(unreachable.map(|one| one.problem)).map(|problem| problem.text).collect()
     }
 
     fn certificates(&self) -> Vec<InUse> {
@@ -101,13 +101,16 @@ impl Security {
         let server = self.listeners.get(listener)?;
         let client = self.to_brokers.tls()?;
         let failure = handshake::attempt(&server.config(), &client.config(), host).err()?;
-        let text = format!(
-            "a TLS handshake of the broker with itself fails on listener {listener} at {host} ({failure}), so brokers with these \
-             settings cannot replicate: {}",
-            failure.repair()
-        );
+        let problem = Message {
+            fact: &format!(
+                "a TLS handshake of the broker with itself fails on listener {listener} at {host} ({failure})"
+            ),
+            consequence: "brokers with these settings cannot replicate",
+            repair: failure.repair(),
+        }
+        .of(ProblemKind::InterBrokerTls, 1);
         let is_self_signed = server.certificate().is_some_and(|own| own.is_self_signed);
-        Some(Unreachable { text, may_work_for_others: is_self_signed && failure.is_untrusted() })
+        Some(Unreachable { problem, may_work_for_others: is_self_signed && failure.is_untrusted() })
     }
 }
 
@@ -130,7 +133,7 @@ pub fn follow(
             let cx = Arc::clone(&cx);
             let reloaded = task::spawn_blocking(move || {
                 let errors = security.reload(own_endpoint(&cx).as_ref(), cx.clock.now_ms());
-                cx.health.set_warning(WarningKind::CertificateNotReloaded, not_reloaded(errors));
+                cx.health.set(ProblemKind::CertificateNotReloaded, not_reloaded(errors));
                 report_state(&security, &cx);
             });
             if reloaded.await.is_err() {
@@ -159,53 +162,74 @@ fn write_metrics(scrape: &mut Scrape<'_>, in_use: &[InUse], now_ms: Millis) {
 fn report_state(security: &Security, cx: &BrokerContext) {
     let in_use = security.certificates();
     let now_ms = cx.clock.now_ms();
-    cx.health.set_problem(ProblemKind::CertificateInvalid, invalid(&in_use, now_ms));
-    cx.health.set_warning(WarningKind::CertificateExpires, expiring(&in_use, now_ms));
+    cx.health.set(ProblemKind::CertificateInvalid, invalid(&in_use, now_ms));
+    cx.health.set(ProblemKind::CertificateExpires, expiring(&in_use, now_ms));
 
     let unreachable = own_endpoint(cx).and_then(|own| security.connect_to_itself(&own.listener, &own.host));
     // A single broker serves its clients without this handshake.
     let (failure, risk) = match unreachable {
-        Some(one) if cx.image().brokers.len() > 1 && !one.may_work_for_others => (Some((1, one.text)), None),
-        other => (None, other.map(|one| (1, one.text))),
+        Some(one) if cx.image().brokers.len() > 1 && !one.may_work_for_others => (Some(one.problem), None),
+        Some(one) => (None, Some(Problem { kind: ProblemKind::InterBrokerTlsRisk, ..one.problem })),
+        None => (None, None),
     };
-    cx.health.set_problem(ProblemKind::InterBrokerTls, failure);
-    cx.health.set_warning(WarningKind::InterBrokerTls, risk);
+    cx.health.set(ProblemKind::InterBrokerTls, failure);
+    cx.health.set(ProblemKind::InterBrokerTlsRisk, risk);
 }
 
-fn invalid(in_use: &[InUse], now_ms: Millis) -> Option<(usize, String)> {
-    let found = in_use.iter().filter_map(|(user, certificate)| {
+fn invalid(in_use: &[InUse], now_ms: Millis) -> Option<Problem> {
+    let facts = distinct_facts(in_use.iter().filter_map(|(user, certificate)| {
         let why = certificate.why_invalid(now_ms)?;
         Some((user.clone(), format!("the certificate of {} {why}", certificate.subject)))
-    });
-    sentence(found, "new connections fail until ssl.keystore.location has a valid one")
+    }))?;
+
+    let problem = Message {
+        fact: &facts.join("; "),
+        consequence: "new connections fail",
+        repair: "put a valid one in ssl.keystore.location",
+    }
+    .of(ProblemKind::CertificateInvalid, facts.len());
+    Some(problem)
 }
 
-fn expiring(in_use: &[InUse], now_ms: Millis) -> Option<(usize, String)> {
-    let found = in_use.iter().filter_map(|(user, certificate)| {
+fn expiring(in_use: &[InUse], now_ms: Millis) -> Option<Problem> {
+    let facts = distinct_facts(in_use.iter().filter_map(|(user, certificate)| {
         let days = Some(certificate.days_left(now_ms)).filter(|days| (0.0..DAYS_WARNED).contains(days))?;
         let subject = &certificate.subject;
         let expiry = certificate.expiry();
-        let days = days.floor() + 1.0;
-        let text = format!("the certificate of {subject} expires in less than {days:.0} days, at {expiry}");
-        Some((user.clone(), text))
-    });
-    sentence(found, "renew ssl.keystore.location; the broker reads a changed file without a restart")
-}
+        let time = if days < 1.0 { "1 day".to_owned() } else { format!("{:.0} days", days.floor() + 1.0) };
+        Some((user.clone(), format!("the certificate of {subject} expires in less than {time}, at {expiry}")))
+    }))?;
 
-fn not_reloaded(errors: Vec<(String, TlsError)>) -> Option<(usize, String)> {
-    let found = errors.into_iter().map(|(user, error)| (user, error.to_string()));
-    let repair =
-        "the changed certificates cannot be used and the old ones stay; correct the files before a restart";
-    sentence(found, repair)
-}
-
-/// The number of different findings, and a sentence that has each once: listeners usually share their files.
-fn sentence(found: impl Iterator<Item = (String, String)>, repair: &str) -> Option<(usize, String)> {
-    let mut users_by_finding: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for (user, finding) in found {
-        users_by_finding.entry(finding).or_default().push(user);
+    let problem = Message {
+        fact: &facts.join("; "),
+        consequence: "new connections fail from then on",
+        repair: "renew ssl.keystore.location. The broker reads a changed file without a restart",
     }
-    let findings: Vec<String> =
-        users_by_finding.iter().map(|(finding, users)| format!("{finding} ({})", users.join(", "))).collect();
-    (!findings.is_empty()).then(|| (findings.len(), format!("{}: {repair}", findings.join("; "))))
+    .of(ProblemKind::CertificateExpires, facts.len());
+    Some(problem)
+}
+
+fn not_reloaded(errors: Vec<(String, TlsError)>) -> Option<Problem> {
+    let facts = distinct_facts(errors.into_iter().map(|(user, error)| (user, error.to_string())))?;
+
+    let problem = Message {
+        fact: &facts.join("; "),
+        consequence: "the changed certificates cannot be used, and the old ones stay",
+        repair: "correct the files before a restart",
+    }
+    .of(ProblemKind::CertificateNotReloaded, facts.len());
+    Some(problem)
+}
+
+/// Each fact once, with the users of the certificate that it is about: listeners usually share their files. `None` if there is no fact.
+fn distinct_facts(found: impl Iterator<Item = (String, String)>) -> Option<Vec<String>> {
+    let mut users_by_fact: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for (user, fact) in found {
+        users_by_fact.entry(fact).or_default().push(user);
+    }
+    if users_by_fact.is_empty() {
+        return None;
+    }
+
+    Some(users_by_fact.iter().map(|(fact, users)| format!("{fact} ({})", users.join(", "))).collect())
 }

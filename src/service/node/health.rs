@@ -119,10 +119,9 @@ impl Serving {
         if session.outage.is_none() && !session.fenced {
             checks.push(Check::new("etcd", true, "reachable"));
         }
-        let problems = self.broker.reports.problems().into_iter();
+        let reports = &self.broker.reports;
+        let problems = reports.problems().into_iter().chain(reports.warnings());
         checks.extend(problems.map(|problem| Check::warning(problem.kind.name(), problem.text)));
-        let warnings = self.broker.reports.warnings().into_iter();
-        checks.extend(warnings.map(|warning| Check::warning(warning.kind.name(), warning.text)));
         checks
     }
 

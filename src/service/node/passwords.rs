@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::broker::auth::Auth;
 use crate::broker::context::BrokerContext;
-use crate::client::reports::WarningKind;
+use crate::client::reports::{Message, ProblemKind};
 use crate::config::Config;
 use crate::config::problem::{ConfigErrors, Severity};
 use crate::security::Secret;
@@ -37,10 +37,15 @@ pub async fn follow(
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let updated = update(Arc::clone(&cx.config), &auth, &to_brokers, &mut applied).await;
-            let warning = updated
-                .err()
-                .map(|error| (1, format!("the old passwords of scram.initial.users stay: {error}")));
-            cx.health.set_warning(WarningKind::PasswordsNotReloaded, warning);
+            let warning = updated.err().map(|error| {
+                Message {
+                    fact: &format!("the passwords of scram.initial.users cannot be updated: {error}"),
+                    consequence: "the old passwords stay",
+                    repair: "remove the cause. The broker tries again by itself",
+                }
+                .of(ProblemKind::PasswordsNotReloaded, 1)
+            });
+            cx.health.set(ProblemKind::PasswordsNotReloaded, warning);
         }
     };
     stop.run_until_cancelled(polls).await;

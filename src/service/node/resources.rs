@@ -17,7 +17,7 @@ use crate::broker::admin::configs::entries;
 use crate::broker::auth::users;
 use crate::client::admin::AdminError;
 use crate::client::admin::configs::{self, Resource};
-use crate::client::reports::ProblemKind;
+use crate::client::reports::{Message, Problem, ProblemKind};
 use crate::handlers::dispatch::in_process;
 use crate::metadata::MetadataError;
 use crate::metadata::image::ConfigEntity;
@@ -43,8 +43,23 @@ const PAUSE_MAX: Duration = Duration::from_secs(16);
 /// Time limit of each change.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How many things are wrong, and the first of them.
-type Failure = (usize, String);
+/// Why a round has not applied everything.
+struct NotApplied {
+    count: usize,
+    first_cause: String,
+}
+
+impl NotApplied {
+    fn problem(&self, folder: &Path) -> Problem {
+        let folder = folder.display();
+        Message {
+            fact: &format!("the files in {folder} are not applied completely: {}", self.first_cause),
+            consequence: "the cluster differs from them",
+            repair: &format!("correct them. `ketcd apply -f {folder} --dry-run` shows all errors"),
+        }
+        .of(ProblemKind::ResourcesNotApplied, self.count)
+    }
+}
 
 /// How far the files that were applied last have got.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -124,36 +139,41 @@ async fn rounds(broker: &Arc<Broker>, folder: &Path) {
     let mut known = ApplyState::default();
     let mut pause = PAUSE;
     loop {
-        known.unsaved.take_if(|_| !broker.cx.is_acting_controller());
-        let applied =
-            if broker.cx.is_acting_controller() { round(broker, folder, &mut known).await } else { Ok(()) };
+        let applied = if broker.cx.is_acting_controller() {
+            round(broker, folder, &mut known).await
+        } else {
+            known.unsaved = None;
+            Ok(())
+        };
+
         pause = if applied.is_ok() { PAUSE } else { PAUSE_MAX.min(pause * 2) };
-        let problem = applied.err().map(|(count, first)| {
-            let folder = folder.display();
-            (count, format!("the files in {folder} are not applied completely: {first}; ketcd apply -f {folder} --dry-run shows all"))
-        });
-        broker.cx.health.set_problem(ProblemKind::ResourcesNotApplied, problem);
+        broker
+            .cx
+            .health
+            .set(ProblemKind::ResourcesNotApplied, applied.err().map(|left| left.problem(folder)));
         tokio::time::sleep(pause).await;
     }
 }
 
-async fn round(broker: &Arc<Broker>, folder: &Path, known: &mut ApplyState) -> Result<(), Failure> {
+async fn round(broker: &Arc<Broker>, folder: &Path, known: &mut ApplyState) -> Result<(), NotApplied> {
     let mut files = Files::default();
     files.add_path(folder);
     if let Some(first) = files.errors.first() {
-        return Err((files.errors.len(), first.to_string()));
+        return Err(NotApplied { count: files.errors.len(), first_cause: first.to_string() });
     }
+
     known.files.take_if(|(known, _)| *known != files);
     let image = broker.image();
     let (files, digest) = known.files.get_or_insert_with(|| {
         let digest = digest(&files, &image.cluster_id);
         (files, digest)
     });
-    let failed = |error: &dyn std::fmt::Display| (1, error.to_string());
+    let failed = |error: &dyn std::fmt::Display| NotApplied { count: 1, first_cause: error.to_string() };
     let saved = entries(&image, &ConfigEntity::Applied(String::new()));
     if saved.is_empty() && files.documents == 0 {
         return Ok(());
     }
+
     let newest = known.unsaved.as_ref().map_or_else(|| saved.clone(), Progress::entries);
     let mut left = Ok(());
     if let Some(work) = Work::of(digest, &newest) {
@@ -169,6 +189,7 @@ async fn round(broker: &Arc<Broker>, folder: &Path, known: &mut ApplyState) -> R
         });
         left = report(folder, files, &plan, &work);
     }
+
     if let Some(progress) = &known.unsaved {
         save(broker, progress.entries()).await.map_err(|error| failed(&error))?;
         known.unsaved = None;
@@ -181,15 +202,15 @@ async fn save(broker: &Broker, entries: Configs) -> Result<(), MetadataError> {
 }
 
 /// Logs what a round has done, and returns what has failed.
-fn report(folder: &Path, files: &Files, plan: &Plan, work: &Work) -> Result<(), Failure> {
+fn report(folder: &Path, files: &Files, plan: &Plan, work: &Work) -> Result<(), NotApplied> {
     let folder = folder.display();
     if *work == Work::All {
         files.notes().chain(plan.notes.iter().cloned()).for_each(|note| info!(%folder, "{note}"));
         plan.warnings.iter().for_each(|warning| warn!(%folder, "{warning}"));
     }
     if let Some(first) = plan.left().next() {
-        let text = format!("{first}: {}", first.error.as_deref().unwrap_or_default());
-        return Err((plan.left().count(), text));
+        let first_cause = format!("{first}: {}", first.error.as_deref().unwrap_or_default());
+        return Err(NotApplied { count: plan.left().count(), first_cause });
     }
     info!(%folder, changes = plan.changes.len(), "the files are applied");
     Ok(())

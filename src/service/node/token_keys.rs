@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::broker::context::BrokerContext;
-use crate::client::reports::WarningKind;
+use crate::client::reports::{Message, Problem, ProblemKind};
 use crate::config::ListenerConfig;
 use crate::security::http::FetchError;
 use crate::security::oauth::TokenVerifier;
@@ -53,18 +53,21 @@ impl TokenKeys {
                     Ok(_) => failures.remove(listener),
                     Err(error) => failures.insert(listener, warning(listener, provider, &error)),
                 };
-                let first = failures.values().next().map(|text| (failures.len(), text.clone()));
-                cx.health.set_warning(WarningKind::TokenKeysNotRead, first);
+                let first = failures
+                    .values()
+                    .next()
+                    .map(|first| Problem { count: failures.len() as u64, ..first.clone() });
+                cx.health.set(ProblemKind::TokenKeysNotRead, first);
             })
         });
         stop.run_until_cancelled(join_all(follow)).await;
     }
 }
 
-fn warning(listener: &str, provider: &KeyProvider, error: &FetchError) -> String {
-    format!(
-        "the JWKS keys that verify OAUTHBEARER tokens on listener {listener} cannot be read from {} ({error}): the old ones stay, but \
-         tokens with a new key are refused and the broker cannot start again; repair the provider, or sasl.oauthbearer.jwks.endpoint.url",
-        provider.url
-    )
+fn warning(listener: &str, provider: &KeyProvider, error: &FetchError) -> Problem {
+    Message {
+    fact: &format!("the JWKS keys that verify OAUTHBEARER tokens on listener {listener} cannot be read from {} ({error})", provider.url),
+    consequence: "the old ones stay. Tokens with a new key are refused, and the broker cannot start again",
+    repair: "repair the provider, or correct sasl.oauthbearer.jwks.endpoint.url",
+}.of(ProblemKind::TokenKeysNotRead, 1)
 }

@@ -65,16 +65,16 @@ impl TierError {
                 "bring it back from a copy, or move it out of the bucket so that the manifest before it applies"
             }
             Self::Store(_) | Self::NotMarked | Self::ManifestUnknown | Self::ReadOnly | Self::Vanished(_) => {
-                "check the store and the settings remote.storage.* with ketcd doctor"
+                "check the store and the settings remote.storage.* with `ketcd doctor`"
             }
             Self::WrongBucket(_) => {
-                "after a take-over, stop this cluster; else correct remote.storage.url; if the bucket is lost for good, create that \
+                "after a take-over, stop this cluster. Otherwise correct remote.storage.url. If the bucket is permanently lost, create that \
                  object, empty, in a new one, and restart the brokers"
             }
-            Self::NotDeleted(_) => "allow the brokers to delete objects; ketcd doctor tries that",
+            Self::NotDeleted(_) => "allow the brokers to delete objects. `ketcd doctor` tries that",
             Self::OtherCluster(_) => {
-                "give each cluster its own bucket or prefix in remote.storage.url; to bring that cluster back instead, run ketcd meta \
-                 restore URL with an empty etcd and empty disks"
+                "give each cluster its own bucket or prefix in remote.storage.url. To bring that cluster back instead, run `ketcd meta \
+                 restore URL` with an empty etcd and empty disks"
             }
             Self::Missing(_) | Self::Damaged(_) | Self::NoManifest(_) | Self::Gap(_) => {
                 "bring the objects back from a copy of the bucket"
@@ -83,7 +83,7 @@ impl TierError {
                 "make sure that this broker reaches etcd, and that no other cluster uses the bucket"
             }
             Self::Outdated | Self::Diverged(_) => {
-                "stop the brokers, and take the bucket's metadata: ketcd meta restore URL --replace --take-over; logs that differ from \
+                "stop the brokers, and take the bucket's metadata: `ketcd meta restore URL --replace --take-over`. Logs that differ from \
                  the bucket then become strays"
             }
             Self::Log(_) | Self::NothingToGiveUp => "see the other problems of this broker",

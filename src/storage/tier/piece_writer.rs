@@ -12,9 +12,19 @@ use super::store::{Bucket as _, Store};
 use super::upload::Upload;
 use crate::log::format::leader_epochs::Epochs;
 use crate::log::{AbortedTransaction, ReadError};
-use crate::protocol::records::batch;
+use crate::protocol::records::batch::{self, BatchError};
 use crate::telemetry::events;
 use crate::types::Offset;
+
+#[derive(Debug, thiserror::Error)]
+enum BlockError {
+    #[error(transparent)]
+    Batch(#[from] BatchError),
+    #[error("its offsets are out of order")]
+    OutOfOrder,
+    #[error("it has no batches")]
+    Empty,
+}
 
 pub(super) struct PieceWriter {
     pub offsets: Range<Offset>,
@@ -59,7 +69,7 @@ impl PieceWriter {
         let block = self.check(chunks).map_err(|reason| ReadError::Damaged {
             segment: self.piece.start,
             position: u32::try_from(self.piece.size_bytes).unwrap_or(u32::MAX),
-            reason: reason.into(),
+            reason: reason.to_string().into(),
         })?;
 
         self.piece.end = block.end;
@@ -73,7 +83,7 @@ impl PieceWriter {
     }
 
     /// Describes the next block. The log trusts batches that it has checked a short time ago, but these are about to become the only copy.
-    fn check(&mut self, chunks: &[Bytes]) -> Result<Block, String> {
+    fn check(&mut self, chunks: &[Bytes]) -> Result<Block, BlockError> {
         let mut block = Block {
             end: self.piece.end,
             position: self.piece.size_bytes,
@@ -83,13 +93,13 @@ impl PieceWriter {
         let mut checksum = Digest::new(CrcAlgorithm::Crc32Iscsi);
 
         for batch in chunks.iter().flat_map(batch::split) {
-            let (header, bytes) = batch.map_err(|error| error.to_string())?;
-            header.verify_crc(&bytes).map_err(|error| error.to_string())?;
+            let (header, bytes) = batch?;
+            header.verify_crc(&bytes)?;
             checksum.update(&bytes);
 
             let next = Offset::new(header.next_offset())
                 .filter(|next| block.end < *next && *next <= self.offsets.end);
-            block.end = next.ok_or("its offsets are out of order")?;
+            block.end = next.ok_or(BlockError::OutOfOrder)?;
             block.size_bytes += bytes.len();
             block.largest_timestamp = block.largest_timestamp.max(header.max_timestamp);
             self.last_crc = fingerprint(&header);
@@ -97,7 +107,7 @@ impl PieceWriter {
         }
 
         block.crc32c = u32::try_from(checksum.finalize()).unwrap_or_default();
-        if block.size_bytes > 0 { Ok(block) } else { Err("it has no batches".to_owned()) }
+        if block.size_bytes > 0 { Ok(block) } else { Err(BlockError::Empty) }
     }
 
     /// Completes both objects. The piece still lacks the time of its upload.

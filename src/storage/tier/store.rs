@@ -261,8 +261,8 @@ impl Store {
         let config = self.config.clone();
         let checksums = self.checksums.lock().clone();
         let connected = task::spawn_blocking(move || connect(&config, &checksums)).await;
-        let connection =
-            connected.unwrap_or_else(|panic| Err(panic.to_string())).map_err(TierError::Store)?;
+        let connected = connected.map_err(|panic| TierError::Store(panic.to_string()))?;
+        let connection = connected.map_err(|error| TierError::Store(error.to_string()))?;
         self.warnings.lock().clone_from(&connection.warnings);
         Ok(Arc::clone(&known.insert((Arc::new(connection), Instant::now())).0))
     }

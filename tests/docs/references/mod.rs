@@ -8,12 +8,12 @@ mod settings;
 use harness::client::connect;
 use harness::{Broker, block_on, repository};
 use ketcd::client::messages::ApiVersionsRequest;
-use ketcd::client::reports::{ProblemKind, WarningKind};
+use ketcd::client::reports::{ProblemKind, Severity};
 use ketcd::protocol::apis;
 
 use self::comments::{Commented, variants};
 
-const REPORTS: &str = "src/base/client/reports.rs";
+const REPORTS: &str = "src/base/client/reports/problems.rs";
 const END: &str = "<!-- end of the generated part -->";
 
 fn read(path: &str) -> String {
@@ -58,27 +58,25 @@ fn plain(text: &str) -> String {
     parts.collect::<Vec<_>>().join("`")
 }
 
-fn health_table(enum_name: &str, names: &[&str]) -> String {
-    let kinds = variants(&read(REPORTS), enum_name);
-    assert_eq!(kinds.len(), names.len());
+fn health_table(severity: Severity) -> String {
+    let variants = variants(&read(REPORTS), "ProblemKind");
+    assert_eq!(variants.len(), ProblemKind::ALL.len());
 
-    let row = |(kind, name): (&Commented, &&str)| {
+    let row = |(variant, kind): (&Commented, ProblemKind)| {
         let (meaning, repair) =
-            kind.comment.split_once(" Repair: ").unwrap_or_else(|| panic!("{name} has no repair"));
-        [format!("`{name}`"), meaning.to_owned(), repair.to_owned()]
+            variant.comment.split_once(" Repair: ").unwrap_or_else(|| panic!("{kind} has no repair"));
+        [format!("`{kind}`"), meaning.to_owned(), repair.to_owned()]
     };
-    let mut rows: Vec<_> = kinds.iter().zip(names).map(row).collect();
+    let kinds = variants.iter().zip(ProblemKind::ALL).filter(|(_, kind)| kind.severity() == severity);
+    let mut rows: Vec<_> = kinds.map(row).collect();
     rows.sort();
     table(["kind", "meaning", "repair"], rows)
 }
 
 #[test]
 fn each_kind_of_problem_and_warning_is_listed_with_its_repair() {
-    let problems = health_table("ProblemKind", &ProblemKind::ALL.map(ProblemKind::name));
-    assert_generated("docs/health.md", "problems", &problems);
-
-    let warnings = health_table("WarningKind", &WarningKind::ALL.map(WarningKind::name));
-    assert_generated("docs/health.md", "warnings", &warnings);
+    assert_generated("docs/health.md", "problems", &health_table(Severity::Failure));
+    assert_generated("docs/health.md", "warnings", &health_table(Severity::Warning));
 }
 
 #[test]

@@ -6,6 +6,7 @@ use crate::admin::prelude::*;
 use crate::client::BrokerConn;
 use crate::client::admin::configs::{self, ConfigValue, Resource};
 use crate::client::admin::replicas::MIN_IN_SYNC;
+use crate::client::reports::Report;
 use crate::config::ConfigSource;
 
 impl Cluster {
@@ -44,19 +45,19 @@ impl Cluster {
         Ok(configs::alter(peer, resource, changes).await?)
     }
 
-    /// A list that a broker of ketcd reports as the entry `name` of its configuration. `what` it lists is for messages.
+    /// A list that a broker of ketcd reports. `what` it lists is for messages.
     pub async fn listed_by<T: DeserializeOwned>(
         &mut self,
         broker: i32,
-        name: &str,
+        report: &Report<Vec<T>>,
         what: &str,
     ) -> Outcome<Vec<T>> {
-        let entry = self.broker(broker).await?.broker_config_entry(broker, name).await?;
+        let entry = self.broker(broker).await?.broker_config_entry(broker, report.name).await?;
         let entry = entry.ok_or_else(|| {
             Error::failure(format!("broker {broker} does not list {what}"))
                 .help("this needs a broker of ketcd, and the DescribeConfigs permission on the cluster")
         })?;
-        serde_json::from_str(&entry).map_err(|error| {
+        report.decode(&entry).map_err(|error| {
             Error::failure(format!("broker {broker} lists its {what} in an unknown format: {error}"))
         })
     }

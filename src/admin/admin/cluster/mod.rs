@@ -10,7 +10,7 @@ use crate::admin::prelude::*;
 use crate::admin::topic::deleted::logs_to_undelete;
 use crate::admin::topic::in_sync::is_under_replicated;
 use crate::client::messages::metadata_response::MetadataResponsePartition;
-use crate::client::reports::{ProblemKind, Sample};
+use crate::client::reports::{Message, ProblemKind, Sample};
 
 /// The cluster, as `-o json` prints it.
 #[derive(Debug, Serialize)]
@@ -68,33 +68,37 @@ pub fn report(seen: ClusterSnapshot) -> Report {
     let metadata = &seen.metadata;
     let partitions = || metadata.topics.iter().flat_map(|topic| &topic.partitions);
     let brokers = brokers(&seen);
+
     let leaderless = places(&seen, |_, partition| partition.leader_id.0 < 0);
     let few = places(&seen, |topic, partition| seen.in_sync.is_under_min_isr(topic, partition));
     let behind = places(&seen, |topic, partition| {
         is_under_replicated(&seen.in_sync.old_replicas(topic, partition), &partition.isr_nodes)
     });
+
     let mut problems = Vec::new();
     if metadata.controller_id.0 < 0 {
-        problems.push("no controller is elected".to_owned());
+        let message = Message {
+            fact: "no controller is elected",
+            consequence: "replicas are not replaced or rebalanced",
+            repair: "check etcd: `etcdctl endpoint status --cluster`",
+        };
+        problems.push(message.to_string());
     }
     problems.extend(brokers.iter().filter_map(|broker| offline_problem(&seen, broker)));
     problems
         .extend(seen.problems.iter().map(|problem| format!("broker {}: {}", problem.broker, problem.text)));
-    for (places, what) in [
-        (&leaderless, "without a leader"),
-        (&few, "under min.insync.replicas"),
-        (&behind, "under-replicated"),
-    ] {
-        if let Some(first) = places.first() {
-            let count = count(places.len(), "partition");
-            let some = some(places);
-            problems.push(format!("{count} {what}: {some}; see ketcd why {first}"));
-        }
-    }
+    problems.extend(of_partitions(
+        &leaderless,
+        "without a leader",
+        "clients can neither write nor read there",
+    ));
+    problems.extend(of_partitions(&few, "under min.insync.replicas", "writes with acks=all fail there"));
+    problems.extend(of_partitions(&behind, "under-replicated", "fewer brokers may fail"));
     for topic in metadata.topics.iter().filter(|topic| topic.error_code != 0) {
         let code = ErrorCode::from_code(topic.error_code).map_or("an unknown error", ErrorCode::name);
         problems.push(format!("topic {}: {code}", name_of(topic)));
     }
+
     Report {
         cluster_id: metadata.cluster_id.as_ref().map(|id| id.to_string()),
         controller: Some(metadata.controller_id.0).filter(|id| *id >= 0),
@@ -112,6 +116,16 @@ pub fn report(seen: ClusterSnapshot) -> Report {
     }
 }
 
+fn of_partitions(names: &[String], state: &str, consequence: &str) -> Option<String> {
+    let first = names.first()?;
+    let message = Message {
+        fact: &format!("{} {state}: {}", count(names.len(), "partition"), some(names)),
+        consequence,
+        repair: &format!("see `ketcd why {first}`"),
+    };
+    Some(message.to_string())
+}
+
 /// Each text once, with the brokers that report it: all brokers usually have the same etcd and the same settings.
 fn warnings(reported: &[BrokerProblem]) -> Vec<String> {
     let mut by_text: BTreeMap<&str, Vec<String>> = BTreeMap::new();
@@ -127,12 +141,20 @@ fn warnings(reported: &[BrokerProblem]) -> Vec<String> {
 /// What is wrong with a broker that does not respond or is not registered, and the remedy.
 fn offline_problem(seen: &ClusterSnapshot, broker: &Broker) -> Option<String> {
     let Broker { id, host, port, .. } = broker;
+    if !broker.fenced && broker.reachable {
+        return None;
+    }
     if !broker.fenced {
-        return (!broker.reachable).then(|| format!("broker {id} cannot be reached at {host}:{port}"));
+        let message = Message {
+            fact: &format!("broker {id} cannot be reached at {host}:{port}"),
+            consequence: "clients on this machine cannot use the partitions that it leads",
+            repair: "run `ketcd doctor`",
+        };
+        return Some(message.to_string());
     }
     if broker.reachable {
-        // Its own problems have the cause and the remedy.
-        return Some(format!("broker {id} runs at {host}:{port}, but is not registered in etcd"));
+        // Its own problems have the consequence and the repair.
+        return Some(format!("broker {id} runs at {host}:{port}, but is not registered in etcd."));
     }
 
     let mut known = match host.as_str() {
@@ -141,14 +163,18 @@ fn offline_problem(seen: &ClusterSnapshot, broker: &Broker) -> Option<String> {
     };
     let logs = logs_to_undelete(&seen.deleted, *id);
     known.extend(logs.as_ref().map(|logs| format!(", and may have {logs}")));
-    let repair = match broker.replicas {
+    let command = match broker.replicas {
         0 if logs.is_some() => format!("unregister {id} --yes"),
         0 => format!("unregister {id}"),
         _ => format!("drain {id} --replicas --wait"),
     };
-    Some(format!(
-        "broker {id} is offline: {known}; start it, or if it is permanently gone: ketcd cluster {repair}"
-    ))
+
+    let message = Message {
+        fact: &format!("broker {id} is offline: {known}"),
+        consequence: "the cluster waits for it",
+        repair: &format!("start it. If it is permanently gone, run `ketcd cluster {command}`"),
+    };
+    Some(message.to_string())
 }
 
 /// All brokers: registered ones, fenced ones, and those that only have replicas.

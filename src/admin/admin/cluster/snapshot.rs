@@ -12,7 +12,7 @@ use crate::admin::topic::in_sync::InSyncNeeds;
 use crate::client::BrokerConn;
 use crate::client::admin::configs::{Resource, describe_one};
 use crate::client::messages::metadata_response::MetadataResponseBroker;
-use crate::client::reports::{DeletedTopic, PROBLEMS_ENTRY, ProblemKind, Status, WARNINGS_ENTRY};
+use crate::client::reports::{DeletedTopic, PROBLEMS, ProblemKind, Status, WARNINGS};
 use crate::security::authorizer::ResourceType;
 
 /// The first version of DescribeCluster that lists fenced brokers (KIP-1073).
@@ -22,7 +22,7 @@ const WITH_FENCED: i16 = 2;
 const CONTROLLER_POLLS: usize = 10;
 const CONTROLLER_PAUSE: Duration = Duration::from_millis(100);
 
-/// A problem or a warning that a broker reports ([`PROBLEMS_ENTRY`], [`WARNINGS_ENTRY`]). A newer broker may report more kinds.
+/// A problem or a warning that a broker reports ([`PROBLEMS`], [`WARNINGS`]). A newer broker may report more kinds.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct BrokerProblem {
     /// The broker; not in its own report.
@@ -173,7 +173,7 @@ async fn metadata_with_controller(cluster: &mut Cluster) -> Outcome<MetadataResp
 /// Another broker may have got the address of a fenced one, but a broker reports problems only under its own id.
 async fn is_at_last_address(cluster: &mut Cluster, id: i32) -> bool {
     let Ok(peer) = cluster.broker(id).await else { return false };
-    matches!(peer.broker_config_entry(id, PROBLEMS_ENTRY).await, Ok(Some(_)))
+    matches!(peer.broker_config_entry(id, PROBLEMS.name).await, Ok(Some(_)))
 }
 
 /// Adds what one broker reports about itself.
@@ -184,7 +184,7 @@ async fn query_broker(cluster: &mut Cluster, id: i32, seen: &mut ClusterSnapshot
         seen.disks.insert(id, response.results.iter().map(Disk::of).collect());
     }
     if peer.serves::<DescribeConfigsRequest>() {
-        let problems = peer.broker_config_entry(id, PROBLEMS_ENTRY).await?;
+        let problems = peer.broker_config_entry(id, PROBLEMS.name).await?;
         if problems.is_none() && is_denied(peer, id).await {
             let text = "not checked for problems: this needs the DescribeConfigs permission on the cluster";
             let kind = "not_authorized".to_owned();
@@ -192,7 +192,7 @@ async fn query_broker(cluster: &mut Cluster, id: i32, seen: &mut ClusterSnapshot
             seen.warnings.push(BrokerProblem { broker: id, kind, count: 1, text });
             return Ok(());
         }
-        let warnings = peer.broker_config_entry(id, WARNINGS_ENTRY).await?;
+        let warnings = peer.broker_config_entry(id, WARNINGS.name).await?;
         // Older brokers and Apache Kafka have no such entries.
         for (listed, all) in [(problems, &mut seen.problems), (warnings, &mut seen.warnings)] {
             let listed = listed.map(|value| read_problems(&value)).unwrap_or_default();
@@ -205,7 +205,7 @@ async fn query_broker(cluster: &mut Cluster, id: i32, seen: &mut ClusterSnapshot
 
 /// Whether the client lacks the permission to read the broker's configuration.
 async fn is_denied(peer: &mut BrokerConn, id: i32) -> bool {
-    let described = describe_one(peer, &Resource::Broker(id), Some(&[PROBLEMS_ENTRY])).await;
+    let described = describe_one(peer, &Resource::Broker(id), Some(&[PROBLEMS.name])).await;
     described.is_err_and(|error| error.is(ErrorCode::ClusterAuthorizationFailed))
 }
 

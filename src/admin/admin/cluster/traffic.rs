@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::admin::prelude::*;
-use crate::client::reports::{STATUS_ENTRY, Sample, Status};
+use crate::client::reports::{STATUS, Sample, Status};
 
 /// The traffic of all brokers that respond, the oldest sample first.
 pub async fn traffic(cluster: &mut Cluster) -> Outcome<Vec<Sample>> {
@@ -28,8 +28,8 @@ pub async fn traffic(cluster: &mut Cluster) -> Outcome<Vec<Sample>> {
 
 /// `None` if the broker does not report it.
 pub async fn status_of(cluster: &mut Cluster, id: i32) -> Outcome<Option<Status>> {
-    let entry = cluster.broker(id).await?.broker_config_entry(id, STATUS_ENTRY).await?;
-    Ok(entry.and_then(|entry| serde_json::from_str(&entry).ok()))
+    let entry = cluster.broker(id).await?.broker_config_entry(id, STATUS.name).await?;
+    Ok(entry.and_then(|entry| STATUS.decode(&entry).ok()))
 }
 
 fn sum(histories: &[Vec<Sample>]) -> Vec<Sample> {

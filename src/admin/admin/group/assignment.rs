@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::admin::words;
 use crate::protocol::messages::consumer_protocol;
+use crate::types::words;
 
 /// Partitions by topic; `None` if the bytes are not a consumer assignment. Empty bytes are an empty assignment.
 pub fn read(bytes: &[u8]) -> Option<BTreeMap<String, Vec<i32>>> {

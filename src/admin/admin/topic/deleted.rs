@@ -3,14 +3,13 @@
 use jiff::Timestamp;
 
 use crate::admin::prelude::*;
-use crate::client::reports::{DELETED_TOPICS_ENTRY, DeletedTopic};
+use crate::client::reports::{DELETED_TOPICS, DeletedTopic};
 
 /// The topics that can be undeleted.
 pub async fn deleted(cluster: &mut Cluster) -> Outcome<Vec<DeletedTopic>> {
     let mut listed = Err(Error::new(ErrorKind::Temporary, "the cluster has no brokers"));
     for broker in cluster.brokers().await? {
-        let response: Outcome<Vec<DeletedTopic>> =
-            cluster.listed_by(broker, DELETED_TOPICS_ENTRY, "deleted topics").await;
+        let response = cluster.listed_by(broker, &DELETED_TOPICS, "deleted topics").await;
         // During an upgrade, another broker may know where the logs are.
         let is_complete =
             response.as_ref().is_ok_and(|topics| topics.iter().all(|topic| topic.logs.is_some()));

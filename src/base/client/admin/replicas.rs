@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::configs::Resource;
 use crate::client::BrokerConn;
 use crate::client::messages::{DescribeConfigsRequest, MetadataResponse};
-use crate::client::reports::NODES_ENTRY;
+use crate::client::reports::NODES;
 use crate::types::Location;
 
 pub const MIN_IN_SYNC: &str = "min.insync.replicas";
@@ -25,13 +25,13 @@ impl Candidate {
         let all = metadata
             .brokers
             .iter()
-            .map(|broker| Resource::Broker(broker.node_id.0).query(Some(&[NODES_ENTRY])));
+            .map(|broker| Resource::Broker(broker.node_id.0).query(Some(&[NODES.name])));
         if let Ok(response) =
             peer.call(&DescribeConfigsRequest::default().with_resources(all.collect())).await
         {
             let mut values =
                 response.results.iter().flat_map(|result| &result.configs).flat_map(|entry| &entry.value);
-            nodes = values.find_map(|value| serde_json::from_str(value).ok()).unwrap_or_default();
+            nodes = values.find_map(|value| NODES.decode(value).ok()).unwrap_or_default();
         }
         let brokers = metadata.brokers.iter().map(|broker| {
             let id = broker.node_id.0;

@@ -98,25 +98,31 @@ impl Key {
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+pub enum KeySetError {
+    #[error("it is not a JWKS: {0}")]
+    Malformed(#[from] serde_json::Error),
+    #[error("it has no key for signatures of a supported type: RSA, P-256, P-384, Ed25519")]
+    NoSupportedKey,
+}
+
 /// The public keys that sign tokens, with their ids. Several keys may have the same id.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KeySet(Vec<(Option<String>, Key)>);
 
 impl KeySet {
     /// Reads a key set. Keys that are malformed, of unknown types or for encryption are left out.
-    pub fn parse(text: &[u8]) -> Result<Self, String> {
+    pub fn parse(text: &[u8]) -> Result<Self, KeySetError> {
         #[derive(Deserialize)]
         struct Set {
             keys: Vec<Value>,
         }
-        let set: Set = serde_json::from_slice(text).map_err(|error| format!("it is not a JWKS: {error}"))?;
+        let set: Set = serde_json::from_slice(text)?;
         let keys = set.keys.into_iter().filter_map(|json| serde_json::from_value(json).ok());
         let keys = keys.filter(JsonKey::is_for_signatures);
         let keys: Vec<_> = keys.filter_map(|json| Some((json.kid.clone(), Key::read(&json)?))).collect();
         if keys.is_empty() {
-            return Err(
-                "it has no key for signatures of a supported type: RSA, P-256, P-384, Ed25519".to_owned()
-            );
+            return Err(KeySetError::NoSupportedKey);
         }
         Ok(Self(keys))
     }

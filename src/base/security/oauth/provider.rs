@@ -31,7 +31,7 @@ impl KeyProvider {
         let ca_setting = "ssl.truststore.location among the options of sasl.jaas.config";
         let text =
             HttpClient { tls: self.tls.clone(), ca_setting, ..HttpClient::default() }.get(&self.url).await?;
-        KeySet::parse(&text).map_err(FetchError::Permanent)
+        KeySet::parse(&text).map_err(FetchError::permanent)
     }
 
     /// Requests the keys, and tries again after failures that may be temporary.

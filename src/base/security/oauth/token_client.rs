@@ -8,10 +8,27 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::security::Secret;
-use crate::security::http::HttpClient;
+use crate::security::http::{FetchError, HttpClient};
 
 /// For a provider that does not say how long its token is valid.
 const LIFETIME_DEFAULT_SECONDS: u32 = 60;
+
+#[derive(Debug, thiserror::Error)]
+#[error("no token from {url}: {cause}")]
+pub struct NoToken {
+    url: String,
+    cause: ProviderError,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum ProviderError {
+    #[error(transparent)]
+    Fetch(#[from] FetchError),
+    #[error("the response is not JSON")]
+    NotJson,
+    #[error("the response has no access_token")]
+    NoAccessToken,
+}
 
 #[derive(Debug)]
 pub struct TokenClient {
@@ -40,29 +57,29 @@ impl TokenClient {
         Self { url, http, form, last: Mutex::default() }
     }
 
-    /// A token that has most of its lifetime left. The error is a sentence.
-    pub async fn token(&self) -> Result<Secret, String> {
+    /// A token that has most of its lifetime left.
+    pub async fn token(&self) -> Result<Secret, NoToken> {
         let mut last = self.last.lock().await;
         if let Some(token) = last.as_ref().filter(|token| Instant::now() < token.renew_at) {
             return Ok(token.text.clone());
         }
 
         let token = if self.url.starts_with("file:") { self.read().await } else { self.request().await };
-        let token = token.map_err(|why| format!("no token from {}: {why}", self.url))?;
+        let token = token.map_err(|cause| NoToken { url: self.url.clone(), cause })?;
         Ok(last.insert(token).text.clone())
     }
 
-    async fn read(&self) -> Result<Token, String> {
-        let content = self.http.get(&self.url).await.map_err(|error| error.to_string())?;
+    async fn read(&self) -> Result<Token, ProviderError> {
+        let content = self.http.get(&self.url).await?;
         Ok(Token { text: String::from_utf8_lossy(&content).trim().into(), renew_at: Instant::now() })
     }
 
-    async fn request(&self) -> Result<Token, String> {
-        let content = self.http.post_form(&self.url, &self.form).await.map_err(|error| error.to_string())?;
+    async fn request(&self) -> Result<Token, ProviderError> {
+        let content = self.http.post_form(&self.url, &self.form).await?;
 
-        let response: Value = serde_json::from_slice(&content).map_err(|_| "the response is not JSON")?;
+        let response: Value = serde_json::from_slice(&content).map_err(|_| ProviderError::NotJson)?;
         let text =
-            response.get("access_token").and_then(Value::as_str).ok_or("the response has no access_token")?;
+            response.get("access_token").and_then(Value::as_str).ok_or(ProviderError::NoAccessToken)?;
         let seconds = response.get("expires_in").and_then(|seconds| u32::try_from(seconds.as_u64()?).ok());
         let lifetime = Duration::from_secs(seconds.unwrap_or(LIFETIME_DEFAULT_SECONDS).into());
 

@@ -32,7 +32,7 @@ impl Failure {
     pub const fn repair(&self) -> &'static str {
         match (self, self.of_certificate()) {
             _ if self.is_untrusted() => {
-                "ssl.truststore.location must have the CA of the certificate, and ssl.keystore.location its intermediates"
+                "put the CA of the certificate in ssl.truststore.location, and its intermediates in ssl.keystore.location"
             }
             (
                 _,

@@ -1,4 +1,4 @@
-//! Faults that tests inject into a volume.
+//! Faults that tests inject into a volume. The shipped program has `no_faults.rs` in its place.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -108,7 +108,7 @@ impl Faults {
         self.present.lock().space_left.unwrap_or(u64::MAX)
     }
 
-    pub(in crate::sys) fn before_fallocate(&self) -> rustix::io::Result<()> {
+    pub(super) fn before_fallocate(&self) -> rustix::io::Result<()> {
         if self.present.lock().lacks_fallocate { Err(Errno::OPNOTSUPP) } else { Ok(()) }
     }
 
@@ -135,7 +135,7 @@ impl Faults {
         self.check(FaultState::step)
     }
 
-    pub(in crate::sys) fn before_extension(&self, bytes: u64) -> io::Result<()> {
+    pub(super) fn before_extension(&self, bytes: u64) -> io::Result<()> {
         self.check(|present| {
             let left = present.space_left?.checked_sub(bytes);
             present.space_left = left.or(present.space_left);
@@ -143,7 +143,7 @@ impl Faults {
         })
     }
 
-    pub(in crate::sys) fn before_data_write(&self) -> io::Result<()> {
+    pub(super) fn before_data_write(&self) -> io::Result<()> {
         if self.has_some.load(Ordering::Acquire) {
             let mut present = self.present.lock();
             present.held_writes += 1;
@@ -154,11 +154,11 @@ impl Faults {
         self.before_write()
     }
 
-    pub(in crate::sys) fn before_write(&self) -> io::Result<()> {
+    pub(super) fn before_write(&self) -> io::Result<()> {
         self.check(|present| present.step().or_else(|| present.fail_writes.then_some(Errno::IO)))
     }
 
-    pub(in crate::sys) fn before_sync(&self) -> io::Result<()> {
+    pub(super) fn before_sync(&self) -> io::Result<()> {
         self.check(|present| present.step().or_else(|| present.fail_syncs.then_some(Errno::IO)))
     }
 }

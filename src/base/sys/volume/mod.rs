@@ -1,6 +1,7 @@
 //! One log directory on the disk: its files, its free space.
 
 pub mod data_file;
+#[cfg_attr(not(any(test, feature = "testing")), path = "no_faults.rs")]
 pub mod faults;
 pub mod hard_links;
 mod mmap_appender;

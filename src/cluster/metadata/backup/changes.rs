@@ -10,7 +10,7 @@ use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use serde::{Deserialize, Serialize};
 
-use super::Backup;
+use super::{Backup, InvalidBackup};
 use crate::metadata::image::ClusterImage;
 use crate::sys::files::small_file;
 use crate::types::{Millis, checksum};
@@ -44,7 +44,7 @@ impl Change {
 }
 
 /// Reads the copy of the metadata at `path` with the later changes beside it; `None` if there is none.
-pub fn read(path: &Path) -> io::Result<Option<Result<Backup, String>>> {
+pub fn read(path: &Path) -> io::Result<Option<Result<Backup, InvalidBackup>>> {
     let Some(file) = small_file::read_if_present(path)? else { return Ok(None) };
     let changes = if path.file_name().is_some_and(|name| name == super::FILE_NAME) {
         small_file::read_if_present(&path.with_file_name(FILE_NAME))?

@@ -153,7 +153,8 @@ impl Backup {
         if is_newer {
             // A bucket knows the generations of its tiers better than an etcd that may have gone back.
             let is_tier = |key: &Key| matches!(key, Key::Config(ConfigEntity::Tier(_)));
-            let stays = |key: &Key| key.is_never_rolled_back() && !(is_tier(key) && image.are_logs_lost());
+            let stays =
+                |key: &Key| key.is_never_rolled_back() && !(is_tier(key) && image.is_restored_from_bucket());
             // With earlier owners, `--prune` would delete what was released since. And elections would wait for a broker that has left.
             let has_left = |id| {
                 !present.knows(id) && present.partitions().all(|(.., state)| !state.replicas.contains(&id))
@@ -330,12 +331,18 @@ impl Backup {
         checksum::add_to_json(TITLE, self)
     }
 
-    pub fn decode(file: &[u8]) -> Result<Self, String> {
-        let json = checksum::strip(TITLE, file).ok_or(
-            "this is not a whole backup of ketcd's metadata: its first line does not match the rest",
-        )?;
-        serde_json::from_slice(json).map_err(|error| error.to_string())
+    pub fn decode(file: &[u8]) -> Result<Self, InvalidBackup> {
+        let json = checksum::strip(TITLE, file).ok_or(InvalidBackup::WrongChecksum)?;
+        Ok(serde_json::from_slice(json)?)
     }
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum InvalidBackup {
+    #[error("this is not a whole backup of ketcd's metadata: its first line does not match the rest")]
+    WrongChecksum,
+    #[error(transparent)]
+    Malformed(#[from] serde_json::Error),
 }
 
 fn skip(epoch: &mut LeaderEpoch) {

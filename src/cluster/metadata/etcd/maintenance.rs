@@ -117,10 +117,16 @@ fn log_changes(before: &EtcdDatabase, now: &EtcdDatabase) {
     }
 }
 
+/// Why etcd does not let this user make a call.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Refusal {
+    why: String,
+}
+
 /// The response to a call, or why etcd refuses it to this user. A wrong password is no such refusal: the session reports it.
-pub(super) fn or_refusal<T>(response: Result<T, CallError>) -> Result<Result<T, String>, CallError> {
+pub(super) fn or_refusal<T>(response: Result<T, CallError>) -> Result<Result<T, Refusal>, CallError> {
     match response {
-        Err(CallError::Operator(why)) if !why.contains(WRONG_PASSWORD) => Ok(Err(why)),
+        Err(CallError::Operator(why)) if !why.contains(WRONG_PASSWORD) => Ok(Err(Refusal { why })),
         response => response.map(Ok),
     }
 }
@@ -129,7 +135,7 @@ pub(super) fn or_refusal<T>(response: Result<T, CallError>) -> Result<Result<T, 
 struct Compaction {
     history: History,
     /// Whether etcd lets this user compact, or why not; `None` before its first response.
-    permission: Option<Result<(), String>>,
+    permission: Option<Result<(), Refusal>>,
 }
 
 impl Compaction {
@@ -149,7 +155,7 @@ impl Compaction {
             }
             self.note(response);
         }
-        self.permission.clone()?.err()
+        self.permission.clone()?.err().map(|refusal| refusal.why)
     }
 
     fn note(&mut self, response: Result<(), CallError>) {
@@ -164,7 +170,7 @@ impl Compaction {
 
 impl EtcdDatabase {
     /// What the server has shown. Without its status, the history can still be compacted up to `seen_revision`.
-    fn of(status: Result<StatusResponse, String>, alarms: &[AlarmType], seen_revision: i64) -> Self {
+    fn of(status: Result<StatusResponse, Refusal>, alarms: &[AlarmType], seen_revision: i64) -> Self {
         let database = Self {
             revision: seen_revision,
             is_full: alarms.contains(&AlarmType::Nospace),
@@ -178,7 +184,7 @@ impl EtcdDatabase {
                 quota_bytes: Some(status.db_size_quota().unsigned_abs()).filter(|quota| *quota > 0),
                 ..database
             },
-            Err(why) => Self { status_refusal: Some(why), ..database },
+            Err(Refusal { why }) => Self { status_refusal: Some(why), ..database },
         }
     }
 }

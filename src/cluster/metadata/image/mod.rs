@@ -11,6 +11,7 @@ use imbl::ordmap::DiffItem;
 
 pub use super::keys::{BrokerImage, ConfigEntity, Endpoint, PartitionImage, ReplicaEntry};
 use super::keys::{BrokerMetaValue, HeldValue, Key, Position, Record, Setting, TopicValue, UndeleteInfo};
+use super::tiers::Tiers;
 use crate::security::authorizer::Acls;
 use crate::types::mutation::{Mutation, mutated};
 use crate::types::quota::{Quota, QuotaEntity};
@@ -61,6 +62,8 @@ pub struct ClusterImage {
     pub producer_ids_next: i64,
     /// Dynamic configuration by entity: key -> value.
     pub configs: OrdMap<ConfigEntity, Arc<BTreeMap<String, String>>>,
+    /// What `configs` says about tiered storage.
+    pub tiers: Tiers,
     /// ACLs.
     pub acls: Arc<Acls>,
     /// Restored values that wait for an operator, by their keys: see [`super::restore::held`].

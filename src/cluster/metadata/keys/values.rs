@@ -54,7 +54,7 @@ pub enum ConfigEntity {
     Applied(String),
     /// The generation of a topic's remote tier: see [`crate::metadata::tiers`].
     Tier(TopicId),
-    /// The bucket of tiered storage. This must follow `Tier`.
+    /// The bucket of tiered storage.
     RemoteStore,
     /// Committed offsets that a restore from a bucket leaves for their coordinator: the partition of the offsets topic, and a number.
     RestoredOffsets(i32, u32),

@@ -20,6 +20,15 @@ const RESPONSE_RECORDS: usize = 64;
 /// Time between two probes.
 const PAUSE: Duration = Duration::from_millis(500);
 
+/// Which request has failed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ProbeError {
+    #[error(transparent)]
+    Small(CallError),
+    #[error("small requests succeed and large ones fail, so check the MTU and proxies on the way: {why}")]
+    Large { why: String },
+}
+
 /// Probes after each failure of `connector`, until the runtime ends.
 pub(in crate::metadata) async fn run(connector: &Connector, keys: &Keys, session: &Session) {
     loop {
@@ -29,8 +38,8 @@ pub(in crate::metadata) async fn run(connector: &Connector, keys: &Keys, session
 
         // One failure may be that of a single member, or the first slow response.
         if probe(&separate, keys).await.is_err() {
-            while let Err(why) = probe(&separate, keys).await {
-                session.note_unreachable(Traffic::Requests, &why);
+            while let Err(error) = probe(&separate, keys).await {
+                session.note_unreachable(Traffic::Requests, &error.to_string());
                 tokio::time::sleep(PAUSE).await;
             }
             session.note_reachable(Traffic::Requests);
@@ -48,11 +57,11 @@ pub(super) async fn resign_on_request(connector: &Connector, keys: &Keys, sessio
 
         // The second small request shows that etcd as a whole has not failed in between.
         if send_small(connector, keys).await.is_ok()
-            && let Err(why) = send_large(&connector.with_own_connection(), keys).await
+            && let Err(error) = send_large(&connector.with_own_connection(), keys).await
             && send_small(connector, keys).await.is_ok()
         {
             session.awaits_large_requests.store(true, Ordering::Release);
-            session.resign(epoch, &why);
+            session.resign(epoch, &error.to_string());
         }
         tokio::time::sleep(PAUSE).await;
     }
@@ -63,7 +72,7 @@ pub(super) async fn check_before_registration(
     connector: &Connector,
     keys: &Keys,
     session: &Session,
-) -> Result<(), String> {
+) -> Result<(), ProbeError> {
     if session.awaits_large_requests.load(Ordering::Acquire) {
         probe(&connector.with_own_connection(), keys).await.inspect_err(|_| connector.reset())?;
         session.awaits_large_requests.store(false, Ordering::Release);
@@ -72,25 +81,23 @@ pub(super) async fn check_before_registration(
 }
 
 /// Sends a small request and then a large one. Both only read.
-async fn probe(connector: &Connector, keys: &Keys) -> Result<(), String> {
+async fn probe(connector: &Connector, keys: &Keys) -> Result<(), ProbeError> {
     send_small(connector, keys).await?;
     send_large(connector, keys).await
 }
 
-async fn send_small(connector: &Connector, keys: &Keys) -> Result<(), String> {
-    connector.read(keys.bytes(&Key::Cluster)).await.map(drop).map_err(|error| error.to_string())
+async fn send_small(connector: &Connector, keys: &Keys) -> Result<(), ProbeError> {
+    connector.read(keys.bytes(&Key::Cluster)).await.map(drop).map_err(ProbeError::Small)
 }
 
-async fn send_large(connector: &Connector, keys: &Keys) -> Result<(), String> {
+async fn send_large(connector: &Connector, keys: &Keys) -> Result<(), ProbeError> {
     let txn = large_read(keys.bytes(&Key::Cluster));
     let call = |mut client: Client| {
         let txn = txn.clone();
         async move { client.txn(txn).await }
     };
     match connector.call(call).await {
-        Err(CallError::Transient { why, .. }) => Err(format!(
-            "small requests succeed and large ones fail, so check the MTU and proxies on the way: {why}"
-        )),
+        Err(CallError::Transient { why, .. }) => Err(ProbeError::Large { why }),
         // A refusal is a response too.
         _ => Ok(()),
     }

@@ -162,8 +162,8 @@ impl Supervisor {
     /// Registers again after the old registration ended. The readers of the session state handle roles and logs.
     async fn register_again(&mut self) -> Duration {
         let Registrar { connector, keys, .. } = &self.registrar;
-        if let Err(why) = probe::check_before_registration(connector, keys, &self.session).await {
-            self.session.note_unreachable(Traffic::Lease, &why);
+        if let Err(error) = probe::check_before_registration(connector, keys, &self.session).await {
+            self.session.note_unreachable(Traffic::Lease, &error.to_string());
             return RETRY;
         }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::RETRY;
+use super::error::WatchError;
 use crate::metadata::context::EtcdContext;
 use crate::metadata::etcd::client::Connection;
 use crate::metadata::image::apply::{Change, KeyEvent};
@@ -30,7 +31,7 @@ pub(super) fn silence_limit(response_time: Duration, failures: u32) -> Duration 
 pub(super) async fn ask_revision(
     context: &EtcdContext,
     connection: &Connection,
-) -> Result<Option<i64>, String> {
+) -> Result<Option<i64>, WatchError> {
     let connector = &context.connector;
     let key = context.keys.bytes(&Key::Cluster);
     let overtaken = async {
@@ -44,11 +45,11 @@ pub(super) async fn ask_revision(
     let response = tokio::select! {
         biased;
         response = connector.revision_on(connection, key.clone()) => response,
-        () = overtaken => return Err("its connection does not respond".to_owned()),
+        () = overtaken => return Err(WatchError::DeadConnection),
     };
     match response {
         Ok(revision) => Ok(Some(revision)),
-        Err(error) if error.is_unresponsive() => Err(error.to_string()),
+        Err(error) if error.is_unresponsive() => Err(error.into()),
         // The auth token may have expired, which does not end a watch. This read logs in again.
         Err(_) => Ok(connector.read(key.clone()).await.ok().map(|(_, revision)| revision)),
     }
@@ -56,14 +57,17 @@ pub(super) async fn ask_revision(
 
 /// Fails if `events` delete keys while etcd responds to no request. An etcd that receives no packets expires all leases, and still sends
 /// those deletions. No broker could win an election, so this one keeps its roles as in any outage. The next watch delivers the events again.
-pub(super) async fn check_both_directions(context: &EtcdContext, events: &[KeyEvent]) -> Result<(), String> {
+pub(super) async fn check_both_directions(
+    context: &EtcdContext,
+    events: &[KeyEvent],
+) -> Result<(), WatchError> {
     let has_deletions = events.iter().any(|event| event.change == Change::Delete);
     if !has_deletions || context.session.check_reachable().is_ok() {
         return Ok(());
     }
 
     match context.connector.read(context.keys.bytes(&Key::Cluster)).await {
-        Err(error) if error.is_unresponsive() => Err(error.to_string()),
+        Err(error) if error.is_unresponsive() => Err(error.into()),
         _ => Ok(()),
     }
 }

@@ -5,6 +5,7 @@
 
 pub(super) mod cell;
 mod delivery;
+mod error;
 pub(super) mod load;
 pub(super) mod responses;
 mod restores;
@@ -27,6 +28,7 @@ use tokio::time::{MissedTickBehavior, interval_at, sleep};
 use tokio_util::sync::CancellationToken;
 
 use self::delivery::{Delivery, QUIET_MAX};
+use self::error::{ReloadError, WatchError};
 use self::load::Pages;
 use self::responses::{Batch, End, Responses};
 use self::revisions::KeyRevisions;
@@ -127,7 +129,7 @@ impl ImageWatcher {
                     self.follow_until_reload().await;
                 }
                 Err(why) => {
-                    debug!(why, "the cluster's keys cannot be read");
+                    debug!(%why, "the cluster's keys cannot be read");
                     let is_refused = self.context.session.is_refused();
                     // An etcd with the wrong state is not unreachable.
                     if is_refused || self.suspicions > 0 {
@@ -135,7 +137,7 @@ impl ImageWatcher {
                     } else {
                         self.note_failure(&format!("the cluster's keys cannot be read: {why}"));
                     }
-                    self.context.cell.set_last_error(why);
+                    self.context.cell.set_last_error(why.to_string());
                     if is_refused {
                         // Without its sender, the start fails.
                         ready = None;
@@ -147,7 +149,7 @@ impl ImageWatcher {
     }
 
     /// Reads all keys and publishes the image.
-    async fn reload(&mut self) -> Result<(), String> {
+    async fn reload(&mut self) -> Result<(), ReloadError> {
         let (fresh, last_write) = self.read_all().await?;
         // Not the highest one: an operator may have accepted an older state.
         self.context.cell.confirmed.store(fresh.revision, Ordering::Release);
@@ -160,20 +162,19 @@ impl ImageWatcher {
     }
 
     /// Reads all keys until nothing has to be written about a restore.
-    async fn read_all(&mut self) -> Result<(ClusterImage, Option<LastWrite>), String> {
+    async fn read_all(&mut self) -> Result<(ClusterImage, Option<LastWrite>), ReloadError> {
         loop {
             let present = self.context.cell.image();
             // With many topics, this takes as long as the read.
             let state_dir = self.options.state_dir.clone();
             let copy =
                 (present.revision == 0).then(|| task::spawn_blocking(move || detection::copy_in(&state_dir)));
-            let (Applied { image, anomalies }, revisions, last_write) =
-                self.load(&present).await.map_err(|error| error.to_string())?;
-            let lead = self.context.connector.raft_lead().await.map_err(|error| error.to_string())?;
+            let (Applied { image, anomalies }, revisions, last_write) = self.load(&present).await?;
+            let lead = self.context.connector.raft_lead().await?;
             let is_restored = self.is_restored(lead, image.raft_lead);
             let known = match copy {
                 Some(copy) => {
-                    let copy = copy.await.map_err(|error| error.to_string())?;
+                    let copy = copy.await?;
                     copy.map(|copy| Arc::new(history::to_compare(copy, &image, is_restored)))
                         .unwrap_or_default()
                 }
@@ -182,7 +183,7 @@ impl ImageWatcher {
             // This broker may have written to the restored etcd already, at a revision that it has seen before.
             let snapshot_end = lead.map_or(0, |lead| lead.snapshot_end(revisions.revisions(), 0));
             let signs = RestoreSigns { revision: image.revision, lead, snapshot_end };
-            if self.follow_restore(&known, &image, signs).await.map_err(|error| error.to_string())? {
+            if self.follow_restore(&known, &image, signs).await? {
                 continue;
             }
             if self.context.session.is_refused() {
@@ -235,7 +236,7 @@ impl ImageWatcher {
                     return;
                 }
                 End::Stream(why) => {
-                    debug!(why, "watch ended");
+                    debug!(%why, "watch ended");
                     self.note_failure(&format!("the watch fails: {why}"));
                     // Connects to the next endpoint, if there are several. Other calls may have done that already.
                     self.context.connector.failed(generation);
@@ -269,10 +270,10 @@ impl ImageWatcher {
             Ok(watch) => match self.revision_unless_restored().await {
                 Ok(None) => End::Reload("etcd was restored from a backup"),
                 Ok(Some(reached)) => self.consume(watch, start, reached).await,
-                Err(error) => End::Stream(error.to_string()),
+                Err(error) => End::Stream(error.into()),
             },
             Err(error) if error.is_compacted() => End::Reload("the revision to watch from is compacted"),
-            Err(error) => End::Stream(error.to_string()),
+            Err(error) => End::Stream(error.into()),
         }
     }
 
@@ -319,7 +320,7 @@ impl ImageWatcher {
                 },
                 () = cell.nudge.notified() => {
                     if let Err(error) = requests.request_progress().await {
-                        return End::Stream(error.to_string());
+                        return End::Stream(error.into());
                     }
                 }
                 // The image stays as it is until etcd has proved that it has this state.
@@ -369,16 +370,16 @@ impl ImageWatcher {
         delivery: &mut Delivery,
         requests: &mut WatchRequestSender,
         reached: i64,
-    ) -> Result<(), String> {
+    ) -> Result<(), WatchError> {
         let confirmed = self.context.cell.confirmed.load(Ordering::Acquire).max(reached);
         let limit = delivery::silence_limit(self.context.connector.response_time().recent(), self.failures);
         if delivery.is_stuck(confirmed, tokio::time::Instant::now(), limit) {
             warn!(revision = confirmed, "the watch does not deliver the changes of etcd: it is opened again");
-            return Err("it delivers nothing new".into());
+            return Err(WatchError::Stuck);
         }
         if delivery.is_behind(confirmed) {
             // There may be no event for this cluster at that revision.
-            requests.request_progress().await.map_err(|error| error.to_string())?;
+            requests.request_progress().await?;
         }
         Ok(())
     }

@@ -4,6 +4,7 @@ use etcd_client::proto::{PbEvent, PbWatchResponse};
 use etcd_client::{WatchResponse, WatchResponseStream};
 use futures_util::FutureExt as _;
 
+use super::error::WatchError;
 use crate::metadata::image::apply::{Change, KeyEvent};
 use crate::types::mutation::{Mutation, mutated};
 
@@ -25,7 +26,7 @@ pub(in crate::metadata) struct Batch {
 pub(in crate::metadata) enum End {
     /// The stream ended: open it again at the revision of the image.
     #[error("{0}")]
-    Stream(String),
+    Stream(WatchError),
     /// Events are missing: read all keys again.
     #[error("{0}")]
     Reload(&'static str),
@@ -48,8 +49,8 @@ impl Responses {
         loop {
             let response = match self.stream.message().await {
                 Ok(Some(WatchResponse(response))) => response,
-                Ok(None) => return Err(End::Stream("the stream ended".into())),
-                Err(error) => return Err(End::Stream(error.to_string())),
+                Ok(None) => return Err(End::Stream(WatchError::Ended)),
+                Err(error) => return Err(End::Stream(error.into())),
             };
             self.collector.take(response)?;
             while self.collector.events.len() < BATCH_EVENTS_MAX {
@@ -83,7 +84,7 @@ impl Collector {
             return Err(End::Reload("the watch fell behind etcd's compaction"));
         }
         if response.canceled {
-            return Err(End::Stream(format!("canceled by the server: {}", response.cancel_reason)));
+            return Err(End::Stream(WatchError::Canceled { reason: response.cancel_reason }));
         }
         let revision = response.header.map_or(0, |header| header.revision);
         // The server was rolled back, or this member is stale.

@@ -9,7 +9,7 @@ use super::Admin;
 use super::topics::TopicSpec;
 use crate::broker::context::image_updates::ImageUpdates;
 use crate::broker::errors::ApiError;
-use crate::client::reports::ProblemKind;
+use crate::client::reports::{Message, ProblemKind};
 use crate::protocol::error::ErrorCode;
 
 const APPLIED_WITHIN: Duration = Duration::from_secs(10);
@@ -36,8 +36,16 @@ pub async fn create(admin: &Admin) -> bool {
             refused.push(format!("topic {} of create.topics is not created yet: {message}", topic.name));
         }
     }
-    let problem = refused.first().map(|first| (refused.len(), first.clone()));
-    admin.cx.health.set_problem(ProblemKind::TopicsNotCreated, problem);
+
+    let problem = refused.first().map(|fact| {
+        Message {
+            fact,
+            consequence: "clients cannot use it",
+            repair: "correct create.topics, or start the brokers that its replicas need",
+        }
+        .of(ProblemKind::TopicsNotCreated, refused.len())
+    });
+    admin.cx.health.set(ProblemKind::TopicsNotCreated, problem);
     refused.is_empty()
 }
 

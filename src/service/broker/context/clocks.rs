@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::BrokerContext;
-use crate::client::reports::WarningKind;
+use crate::client::reports::{Message, Problem, ProblemKind};
 use crate::types::clock::{JUMP_COUNTS_AFTER, are_equal};
 use crate::types::{BrokerId, Millis};
 
@@ -78,12 +78,12 @@ impl BrokerContext {
 
         let recent = readings.iter().filter(|(_, reading)| now < reading.at + RECENT);
         let ahead_ms: Vec<_> = recent.map(|(broker, reading)| (*broker, reading.ahead_ms)).collect();
-        self.health.set_lasting_warning(WarningKind::ClockDiffers, warning(&ahead_ms).map(|text| (1, text)));
+        self.health.set(ProblemKind::ClockDiffers, warning(&ahead_ms));
     }
 }
 
 /// A broker warns of its own clock unless a majority has the same time, itself included.
-fn warning(ahead_ms: &[(BrokerId, Millis)]) -> Option<String> {
+fn warning(ahead_ms: &[(BrokerId, Millis)]) -> Option<Problem> {
     let differing: Vec<_> = ahead_ms.iter().filter(|(_, ms)| !are_equal(*ms, 0)).collect();
     if differing.len() * 2 <= ahead_ms.len() {
         return None;
@@ -91,11 +91,13 @@ fn warning(ahead_ms: &[(BrokerId, Millis)]) -> Option<String> {
 
     let (broker, ms) = differing.first()?;
     let direction = if *ms > 0 { "ahead of" } else { "behind" };
-    Some(format!(
-        "its clock is {} s {direction} that of broker {broker}: synchronize the clocks, for example with NTP; until then, records and \
-         offsets expire by the median of the clocks, or by the earlier of two",
-        ms.unsigned_abs() / 1_000
-    ))
+    let problem = Message {
+        fact: &format!("its clock is {} s {direction} that of broker {broker}", ms.unsigned_abs() / 1_000),
+        consequence: "records and offsets expire by the median of the clocks, or by the earlier of two",
+        repair: "synchronize the clocks, for example with NTP",
+    }
+    .of(ProblemKind::ClockDiffers, 1);
+    Some(problem)
 }
 
 #[cfg(test)]

@@ -1,11 +1,11 @@
-//! The problems and warnings that the tasks of a broker have found. [`crate::broker::reports`] adds those that it finds on request.
+//! The problems that the tasks of a broker have found. [`crate::broker::reports`] adds those that it finds on request.
 
 use std::time::Duration;
 
 use ketcd_base::warn;
 use parking_lot::Mutex;
 
-use crate::client::reports::{Problem, ProblemKind, Warning, WarningKind};
+use crate::client::reports::{Problem, ProblemKind, Severity};
 
 /// A failure of replication is a problem when it has lasted this long. A change of leaders takes less.
 pub(in crate::broker) const LASTING: Duration = Duration::from_secs(10);
@@ -13,42 +13,36 @@ pub(in crate::broker) const LASTING: Duration = Duration::from_secs(10);
 /// What tasks have found. It stays until they report its end.
 #[derive(Default)]
 pub struct Health {
-    pub(in crate::broker) problems: Mutex<Vec<Problem>>,
-    pub(in crate::broker) warnings: Mutex<Vec<Warning>>,
+    problems: Mutex<Vec<Problem>>,
 }
 
 impl Health {
-    /// Keeps a problem that a task has found, with its count and text, and logs it when it begins. `None`: it has ended.
-    pub fn set_problem(&self, kind: ProblemKind, found: Option<(usize, String)>) {
+    /// Replaces the problem of this kind, and logs it if it is new. `None`: it has ended.
+    pub fn set(&self, kind: ProblemKind, found: Option<Problem>) {
         let mut problems = self.problems.lock();
-        let is_new = problems.iter().all(|problem| problem.kind != kind);
-        problems.retain(|problem| problem.kind != kind);
-        if let Some((count, text)) = found {
-            if is_new {
-                warn!(problem = kind.name(), "{text}");
+        let known = problems.extract_if(.., |problem| problem.kind == kind).next();
+        let Some(found) = found else { return };
+        debug_assert_eq!(found.kind, kind);
+
+        if known.is_none_or(|known| known != found && is_change_logged(kind)) {
+            match kind.severity() {
+                Severity::Failure => warn!(problem = kind.name(), "{}", found.text),
+                Severity::Warning => warn!(warning = kind.name(), "{}", found.text),
             }
-            problems.push(Problem::new(kind, count, text));
         }
+        problems.push(found);
     }
 
-    /// As [`Health::set_warning`], for a text that changes all the time: only its beginning is logged.
-    pub fn set_lasting_warning(&self, kind: WarningKind, found: Option<(usize, String)>) {
-        if let Some((count, text)) = &found
-            && let Some(known) = self.warnings.lock().iter_mut().find(|warning| warning.kind == kind)
-        {
-            (known.count, known.text) = (*count, text.clone());
-        }
-        self.set_warning(kind, found);
+    pub fn found(&self, severity: Severity) -> Vec<Problem> {
+        self.problems.lock().iter().filter(|problem| problem.kind.severity() == severity).cloned().collect()
     }
+}
 
-    /// Keeps a warning that a task has found, with its count and text, and logs it when it begins or changes. `None`: it has ended.
-    pub fn set_warning(&self, kind: WarningKind, found: Option<(usize, String)>) {
-        let found = found.map(|(count, text)| Warning { kind, count, text });
-        let mut warnings = self.warnings.lock();
-        if let Some(new) = found.as_ref().filter(|found| !warnings.contains(found)) {
-            warn!(warning = kind.name(), "{}", new.text);
-        }
-        warnings.retain(|warning| warning.kind != kind);
-        warnings.extend(found);
-    }
+/// Failures and measurements have times and counts in their text, which change all the time.
+fn is_change_logged(kind: ProblemKind) -> bool {
+    let is_measurement = matches!(
+        kind,
+        ProblemKind::ClockDiffers | ProblemKind::RemoteCopyBehind | ProblemKind::RemotePiecesMany
+    );
+    kind.severity() == Severity::Warning && !is_measurement
 }

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::BrokerContext;
-use crate::client::reports::ProblemKind;
+use crate::client::reports::{Message, Problem, ProblemKind};
 use crate::metadata::MetadataError;
 
 /// Pause between two checks whether a broker that seems offline refuses etcd.
@@ -24,13 +24,22 @@ pub async fn run(cx: Arc<BrokerContext>, stop: CancellationToken) {
     while let Some(requests) = stop.run_until_cancelled(timeout(PACE, checks.next())).await {
         let requests = requests.unwrap_or_default();
         if requests.is_empty() && cx.are_all_registered() {
-            cx.health.set_problem(ProblemKind::EtcdRefusedByOther, None);
+            cx.health.set(ProblemKind::EtcdRefusedByOther, None);
         } else if stop.run_until_cancelled(cx.has_current_settings()).await == Some(true) {
             for request in requests {
                 let _ = request.send(());
             }
         }
     }
+}
+
+fn refused_by_other() -> Problem {
+    Message {
+    fact: "another broker refuses this etcd, which lacks changes that it has seen",
+    consequence: "retention and compaction wait",
+    repair: "`ketcd meta restore --replace` with the directories of all brokers brings the newer metadata back. `ketcd meta restore \
+                 --accept` goes on without it",
+}.of(ProblemKind::EtcdRefusedByOther, 1)
 }
 
 impl BrokerContext {
@@ -52,12 +61,7 @@ impl BrokerContext {
     async fn check_settings(&self) -> Result<bool, MetadataError> {
         self.metadata.catch_up().await?;
         let is_refused = self.metadata.is_etcd_refused_by_other().await?;
-        self.health.set_problem(
-            ProblemKind::EtcdRefusedByOther,
-            is_refused.then(|| {
-                (1, format!("retention and compaction wait, because {}", MetadataError::RefusedByOther))
-            }),
-        );
+        self.health.set(ProblemKind::EtcdRefusedByOther, is_refused.then(refused_by_other));
 
         self.wait_until_applied(self.image().revision, APPLY_MAX).await?;
         Ok(!is_refused)

@@ -16,7 +16,7 @@ use crate::broker::context::BrokerContext;
 use crate::broker::context::health::LASTING;
 use crate::broker::context::partitions::PartitionId;
 use crate::broker::peers::{Peers, ReadReport};
-use crate::client::reports::{LOGS_ENTRY, ProblemKind, RestoredLog};
+use crate::client::reports::{LOGS, Message, Problem, ProblemKind, RestoredLog};
 use crate::log::{Extent, Unusable};
 use crate::metadata::image::ClusterImage;
 use crate::replication::election::{self, Ballot};
@@ -64,7 +64,7 @@ async fn elect(elections: &Elections, since: Duration) {
 
     let now = cx.clock.elapsed();
     let lasting = if now >= since + LASTING { problem(&image, &waiting) } else { None };
-    cx.health.set_problem(ProblemKind::LogsNotCompared, lasting);
+    cx.health.set(ProblemKind::LogsNotCompared, lasting);
 
     if !ready.is_empty() && elections.may_campaign() {
         let changes = ready.iter().map(|ballot| ballot.change.clone()).collect();
@@ -90,14 +90,17 @@ fn due_ballots(elections: &Elections, image: &ClusterImage) -> BTreeMap<Partitio
     ballots
 }
 
-fn problem(image: &ClusterImage, waiting: &[(PartitionId, BrokerId)]) -> Option<(usize, String)> {
+fn problem(image: &ClusterImage, waiting: &[(PartitionId, BrokerId)]) -> Option<Problem> {
     let ((topic, index), broker) = waiting.first()?;
-    let text = format!(
-        "elections wait until the logs of the replicas are compared, the first is that of {}-{index}: broker {broker} still recovers its \
-         log or does not respond; `ketcd cluster elect --unclean` goes on without it",
-        image.topics.get(topic)?.name
-    );
-    Some((waiting.len(), text))
+    let topic = &image.topics.get(topic)?.name;
+
+    let problem = Message {
+        fact: &format!("broker {broker} still recovers its log of {topic}-{index}, or does not respond"),
+        consequence: "elections wait until the logs of the replicas are compared",
+        repair: "wait for it, or go on without it: `ketcd cluster elect --unclean`",
+    }
+    .of(ProblemKind::LogsNotCompared, waiting.len());
+    Some(problem)
 }
 
 /// Asks the registered replicas of `partitions` for their logs. A broker that cannot tell now is missing in the result.
@@ -140,11 +143,9 @@ pub(super) fn add_report(
 async fn ask(peers: &Peers, broker: BrokerId, partitions: &[PartitionId]) -> Vec<RestoredLog> {
     let mut logs = Vec::new();
     for partitions in partitions.chunks(PARTITIONS_IN_REQUEST) {
-        let name = format!("{LOGS_ENTRY}{}", serde_json::json!(partitions));
-        match peers.ask_broker(broker, &ReadReport(broker, &name)).await {
-            Ok(Some(json)) => {
-                logs.extend(serde_json::from_str::<Vec<RestoredLog>>(&json).unwrap_or_default())
-            }
+        let name = LOGS.name_for(serde_json::json!(partitions));
+        match peers.ask_broker(broker, &ReadReport { broker, name: &name }).await {
+            Ok(Some(json)) => logs.extend(LOGS.decode(&json).unwrap_or_default()),
             // An earlier version never tells.
             Ok(None) => {
                 logs.extend(partitions.iter().map(|partition| restored_log(*partition, ComparedLog::OFFLINE)))
@@ -158,7 +159,7 @@ async fn ask(peers: &Peers, broker: BrokerId, partitions: &[PartitionId]) -> Vec
     logs
 }
 
-/// The value of [`LOGS_ENTRY`].
+/// The value of [`LOGS`].
 pub fn report(cx: &BrokerContext, partitions: &[PartitionId]) -> Vec<RestoredLog> {
     if cx.may_be_deposed() {
         // The logs of this registration may not be open yet.

@@ -9,12 +9,13 @@ use ketcd_base::{info, warn};
 
 use super::Elections;
 use crate::broker::context::BrokerContext;
-use crate::client::reports::ProblemKind;
+use crate::client::reports::{Message, Problem, ProblemKind};
 use crate::metadata::MetadataError;
 use crate::metadata::image::ClusterImage;
 use crate::replication::members;
 use crate::replication::stop_order::{Step, StopOrder};
 use crate::types::TopicPartition;
+use crate::types::words::count_with_first;
 
 /// The wait in a pod if none is configured. It leaves 10 s of Kubernetes' default grace period for the stop itself.
 const WAIT_IN_POD: Duration = Duration::from_secs(20);
@@ -33,7 +34,7 @@ pub async fn wait_until_safe_to_stop(elections: &Elections) {
             "controlled.shutdown.wait.ms has passed: stopping although writes may fail without this broker"
         );
     }
-    elections.cx.health.set_problem(ProblemKind::Draining, None);
+    elections.cx.health.set(ProblemKind::Draining, None);
 }
 
 async fn wait(elections: &Elections, limit: Duration) {
@@ -52,9 +53,8 @@ async fn wait(elections: &Elections, limit: Duration) {
             },
         };
         was_needed |= needed.is_some();
-        let text =
-            |why| format!("it was asked to stop, and waits at most {} s because {why}", limit.as_secs());
-        cx.health.set_problem(ProblemKind::Draining, needed.map(|(count, why)| (count, text(why))));
+        cx.health.set(ProblemKind::Draining, needed.map(|needed| needed.problem(limit)));
+
         if cx.image().brokers.get(&cx.id()).is_some_and(|live| !live.waits_to_stop) {
             // After a failure the next round tries again. Until then, other brokers only wait longer than they have to.
             drop(cx.metadata.set_waits_to_stop().await);
@@ -72,8 +72,25 @@ fn has_replicas_to_spare(cx: &BrokerContext) -> bool {
     })
 }
 
-/// Announces that this broker stops, or returns how many partitions still need it, and why.
-async fn try_to_leave(elections: &Elections) -> Option<(usize, String)> {
+/// Why this broker cannot stop yet.
+struct StillNeeded {
+    partitions: usize,
+    cause: String,
+}
+
+impl StillNeeded {
+    fn problem(&self, limit: Duration) -> Problem {
+        Message {
+            fact: &format!("it was asked to stop, but {}", self.cause),
+            consequence: &format!("it waits at most {} s", limit.as_secs()),
+            repair: "bring back what it waits for, or send a second signal to stop it at once",
+        }
+        .of(ProblemKind::Draining, self.partitions)
+    }
+}
+
+/// Announces that this broker stops, unless it is still needed.
+async fn try_to_leave(elections: &Elections) -> Option<StillNeeded> {
     loop {
         let image = elections.cx.image();
         if let Some(needed) = needed_by(&elections.cx, &image) {
@@ -87,23 +104,28 @@ async fn try_to_leave(elections: &Elections) -> Option<(usize, String)> {
                 elections.leaving.store(true, Ordering::Release);
                 return None;
             }
-            Err(error) => return Some((1, format!("no other broker can take over without etcd: {error}"))),
+            Err(error) => {
+                let cause = format!("no other broker can take over without etcd: {error}");
+                return Some(StillNeeded { partitions: 1, cause });
+            }
         }
     }
 }
 
-fn needed_by(cx: &BrokerContext, image: &ClusterImage) -> Option<(usize, String)> {
+fn needed_by(cx: &BrokerContext, image: &ClusterImage) -> Option<StillNeeded> {
     let mut needing = image.partitions().filter(|(topic, _, state)| {
         members::needs(image, state, cx.id(), cx.election_rules(image, topic).min_insync_replicas)
     });
     let (topic, index, state) = needing.next()?;
     let first = TopicPartition::new(topic.name.clone(), index);
-    let count = 1 + needing.count();
+    let partitions = 1 + needing.count();
+
     let staying: Vec<_> = members::staying(image, state).collect();
     let missing = state.replicas.iter().filter(|id| !staying.contains(id)).map(ToString::to_string);
-    let why = format!(
-        "{count} partitions would have fewer than min.insync.replicas in sync without it; the first is {first}, which waits for broker {}",
+    let cause = format!(
+        "{} would have fewer than min.insync.replicas in sync without it. That partition waits for broker {}",
+        count_with_first(partitions, "partition", first),
         missing.collect::<Vec<_>>().join(" or ")
     );
-    Some((count, why))
+    Some(StillNeeded { partitions, cause })
 }

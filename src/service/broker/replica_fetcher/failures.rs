@@ -20,15 +20,17 @@ pub struct Failure {
     since: Instant,
     /// How many partitions are not fetched because of it.
     pub partitions: usize,
-    /// The last cause, and how to fix it.
-    pub text: String,
+    /// The last cause.
+    pub cause: String,
+    pub repair: &'static str,
 }
 
 impl Failures {
     /// Returns for how long connections have failed.
-    pub fn connection_failed(&mut self, partitions: usize, text: String) -> Duration {
+    pub fn connection_failed(&mut self, partitions: usize, cause: String) -> Duration {
         let since = self.connection.as_ref().map_or_else(tokio::time::Instant::now, |failure| failure.since);
-        self.connection = Some(Failure { since, partitions, text });
+        let repair = "check that broker, the network, and the settings of the inter-broker listener";
+        self.connection = Some(Failure { since, partitions, cause, repair });
         since.elapsed()
     }
 
@@ -36,9 +38,9 @@ impl Failures {
         self.connection = None;
     }
 
-    pub fn partition_failed(&mut self, key: PartitionId, text: String) {
+    pub fn partition_failed(&mut self, key: PartitionId, cause: String, repair: &'static str) {
         let since = self.partitions.get(&key).map_or_else(tokio::time::Instant::now, |failure| failure.since);
-        self.partitions.insert(key, Failure { since, partitions: 1, text });
+        self.partitions.insert(key, Failure { since, partitions: 1, cause, repair });
     }
 
     pub fn forget_partition(&mut self, key: PartitionId) {

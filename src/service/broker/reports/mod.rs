@@ -3,7 +3,6 @@
 pub mod problems;
 mod removals;
 pub mod status;
-pub mod warnings;
 pub mod why;
 
 use std::sync::Arc;

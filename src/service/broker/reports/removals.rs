@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 
 use super::{Reports, why};
 use crate::broker::peers::ReadReport;
-use crate::client::reports::{REMOVALS_ENTRY, RemovalReport};
+use crate::client::reports::{REMOVALS, RemovalReport};
 use crate::log::{PastRemoval, UNKNOWN_END};
 use crate::types::TopicPartition;
 
@@ -14,7 +14,7 @@ use crate::types::TopicPartition;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Reports {
-    /// The value of [`REMOVALS_ENTRY`].
+    /// The value of [`REMOVALS`].
     pub fn own_removals(&self, partition: &TopicPartition) -> Vec<RemovalReport> {
         let report = |PastRemoval { at_ms, label, reason, offsets }| RemovalReport {
             at: why::time(at_ms),
@@ -30,13 +30,12 @@ impl Reports {
     /// Those of all brokers that respond, the newest first. Any of them may have been a replica.
     pub async fn removals(&self, partition: &TopicPartition) -> Vec<RemovalReport> {
         let peers = &self.restore.peers;
-        let name = &format!("{REMOVALS_ENTRY}{partition}");
-        let others = peers.others().into_iter().map(|id| async move {
-            let json = tokio::time::timeout(TIMEOUT, peers.ask_broker(id, &ReadReport(id, name)))
-                .await
-                .ok()?
-                .ok()??;
-            serde_json::from_str::<Vec<RemovalReport>>(&json).ok()
+        let name = &REMOVALS.name_for(partition);
+        let others = peers.others().into_iter().map(|broker| async move {
+            let request = ReadReport { broker, name };
+            let json =
+                tokio::time::timeout(TIMEOUT, peers.ask_broker(broker, &request)).await.ok()?.ok()??;
+            REMOVALS.decode(&json).ok()
         });
 
         let mut removals = self.own_removals(partition);

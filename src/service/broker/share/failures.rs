@@ -7,9 +7,10 @@ use parking_lot::Mutex;
 use super::ShareGroups;
 use super::slot::Slot;
 use crate::broker::context::health::LASTING;
-use crate::client::reports::{Problem, ProblemKind};
+use crate::client::reports::{Message, Problem, ProblemKind};
 use crate::coordinator::share::{STATE_TOPIC, ShareKey};
 use crate::types::shortened;
+use crate::types::words::count_with_first;
 
 /// The pause before the next attempt is the time since the first failure, within these bounds.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
@@ -52,42 +53,66 @@ impl Failures {
     }
 }
 
+/// Share partitions with the same kind of lasting failure.
+struct FailingPartitions {
+    count: usize,
+    /// Their number, and the name of the first.
+    named: String,
+    first_cause: String,
+}
+
 impl ShareGroups {
     pub(in crate::broker) fn share_problems(&self) -> impl Iterator<Item = Problem> {
+        [self.unavailable_states(), self.unwritten_dead_letters(), self.lost_share_states()]
+            .into_iter()
+            .flatten()
+    }
+
+    fn failing_partitions(&self, failures_of: fn(&Slot) -> &Failures) -> Option<FailingPartitions> {
         let slots = self.sessions.slots();
         let now = self.cx.clock.elapsed();
-        let problem = |kind, of: fn(&Slot) -> &Failures, what: &str, repair: &str| {
-            let mut failing = slots.iter().filter_map(|slot| Some((&slot.key, of(slot).lasting_cause(now)?)));
-            let (key, cause) = failing.next()?;
-            let count = failing.count() + 1;
-            let first = self.share_partition_name(key);
-            let text = format!("{count} share partitions {what}; the first is {first} ({cause}): {repair}");
-            Some(Problem::new(kind, count, text))
-        };
-        let state = problem(
-            ProblemKind::ShareStateUnavailable,
-            |slot| &slot.state_failures,
-            "deliver nothing, because their state cannot be loaded or stored",
-            &format!("it is tried again; see the partitions of {STATE_TOPIC} and their leaders"),
-        );
-        let letters = problem(
-            ProblemKind::DeadLettersNotWritten,
-            |slot| &slot.letter_failures,
-            "have records that wait for their dead-letter topic",
-            "it is tried again; to give the records up, unset errors.deadletterqueue.topic.name of the group",
-        );
-        state.into_iter().chain(letters).chain(self.lost_share_states())
+        let mut failing =
+            slots.iter().filter_map(|slot| Some((&slot.key, failures_of(slot).lasting_cause(now)?)));
+
+        let (key, first_cause) = failing.next()?;
+        let count = failing.count() + 1;
+        let named = count_with_first(count, "share partition", self.share_partition_name(key));
+        Some(FailingPartitions { count, named, first_cause })
+    }
+
+    fn unavailable_states(&self) -> Option<Problem> {
+        let FailingPartitions { count, named, first_cause } =
+            self.failing_partitions(|slot| &slot.state_failures)?;
+        let problem = Message {
+            fact: &format!("the state of {named} cannot be loaded or stored: {first_cause}"),
+            consequence: "such a partition delivers nothing, and is tried again",
+            repair: &format!("check the leaders and the ISR: `ketcd topic describe {STATE_TOPIC}`"),
+        }
+        .of(ProblemKind::ShareStateUnavailable, count);
+        Some(problem)
+    }
+
+    fn unwritten_dead_letters(&self) -> Option<Problem> {
+        let FailingPartitions { count, named, first_cause } =
+            self.failing_partitions(|slot| &slot.letter_failures)?;
+        let problem = Message {
+    fact: &format!("the dead-letter topic of {named} cannot be written: {first_cause}"),
+    consequence: "records wait for it, and are tried again",
+    repair: "remove the cause. To give the records up, unset errors.deadletterqueue.topic.name of the group",
+}.of(ProblemKind::DeadLettersNotWritten, count);
+        Some(problem)
     }
 
     fn lost_share_states(&self) -> Option<Problem> {
         let lost = self.lost.lock();
-        let count = lost.len();
-        let first = self.share_partition_name(lost.first()?);
-        let text = format!(
-            "{count} share partitions deliver nothing, because {STATE_TOPIC} has lost their state; the first is {first}: stop the \
-             group's members, and run ketcd group seek GROUP --topic TOPIC --partition N --to-earliest, or with another position"
-        );
-        Some(Problem::new(ProblemKind::ShareStateLost, count, text))
+        let named = count_with_first(lost.len(), "share partition", self.share_partition_name(lost.first()?));
+        let problem = Message {
+    fact: &format!("{STATE_TOPIC} has lost the state of {named}"),
+    consequence: "such a partition delivers nothing",
+    repair: "stop the group's members. Then run `ketcd group seek GROUP --topic TOPIC --partition N --to-earliest`, or with \
+                     another position",
+}.of(ProblemKind::ShareStateLost, lost.len());
+        Some(problem)
     }
 
     /// A share partition, for messages.

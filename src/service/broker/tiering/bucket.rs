@@ -12,7 +12,7 @@ use crate::broker::context::image_updates::ImageUpdates;
 use crate::log::{Permit, ReadError, RemovalReason, UNKNOWN_END};
 use crate::metadata::image::{ClusterImage, ConfigEntity};
 use crate::metadata::keys::Key;
-use crate::metadata::tiers::{self, STORE_ID};
+use crate::metadata::tiers;
 use crate::tier::{Bucket as _, Failure, Marker, Store, TierError, TierResult, prefix_of_generation};
 use crate::types::TopicId;
 
@@ -74,9 +74,7 @@ async fn check(cx: &BrokerContext, store: &Store, image: &ClusterImage, may_writ
     store.put(&new.name(), Default::default()).await?;
     let before = expected.map(|expected| expected.store_id);
     let noted = cx.edit_config(ConfigEntity::RemoteStore, move |entries| {
-        if entries.get(STORE_ID) == before.as_ref() {
-            entries.insert(STORE_ID.to_owned(), new.store_id.clone());
-        }
+        tiers::replace_store_id(entries, before.as_deref(), &new.store_id);
     });
     noted.await.map_err(|_| TierError::NotMarked)
 }

@@ -8,19 +8,17 @@ use parking_lot::Mutex;
 
 use crate::broker::context::BrokerContext;
 use crate::broker::context::health::LASTING;
-use crate::client::reports::{ProblemKind, WarningKind};
+use crate::client::reports::{Message, Problem, ProblemKind};
 use crate::metadata::image::{ClusterImage, SelectedTopics};
 use crate::tier::{Failure, Loss, Status, Store, TierError, TierLeader, plan};
 use crate::types::TopicPartition;
+use crate::types::words::{count, count_with_first};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A manifest with this many pieces has about 5 MB.
 const PIECES_MAX: usize = 50_000;
 /// Copying is behind when a sealed segment has waited for this many times `remote.storage.request.timeout.ms`, and a round.
 const BEHIND_TIMEOUTS: u32 = 4;
-
-/// How many partitions are affected, and the text.
-type Found = Option<(usize, String)>;
 
 struct Led {
     name: TopicPartition,
@@ -44,15 +42,14 @@ pub(super) async fn run(cx: &BrokerContext, store: &Store, of_bucket: &Mutex<Opt
         let is_unmarked =
             of_bucket.take_if(|failure| matches!(failure.error, TierError::NotMarked)).is_some();
 
-        cx.health.set_problem(
-            ProblemKind::RemoteStorageFailing,
-            failing(cx, &led, of_bucket).or_else(|| not_restored(cx, &image)),
-        );
-        cx.health.set_warning(WarningKind::RemoteStorageSetup, setup(store, is_unmarked));
-        cx.health.set_problem(ProblemKind::RemoteRecordsUnreadable, unreadable(&led));
-        cx.health.set_lasting_warning(WarningKind::RemoteCopyBehind, behind(cx, &led));
-        cx.health.set_lasting_warning(WarningKind::RemotePiecesMany, many_pieces(&led));
-        cx.health.set_lasting_warning(WarningKind::RemoteStorageReadOnly, read_only(&image));
+        let failing = failing(cx, &led, of_bucket).or_else(|| not_restored(cx, &image));
+        cx.health.set(ProblemKind::RemoteStorageFailing, failing);
+        cx.health.set(ProblemKind::RemoteStorageSetup, setup(store, is_unmarked));
+        cx.health.set(ProblemKind::RemoteRecordsUnreadable, unreadable(&led));
+        cx.health.set(ProblemKind::RemoteCopyBehind, behind(cx, &led));
+        cx.health.set(ProblemKind::RemotePiecesMany, many_pieces(&led));
+        cx.health.set(ProblemKind::RemoteStorageReadOnly, read_only(&image));
+
         drop((image, led));
         tokio::time::sleep(INTERVAL).await;
     }
@@ -62,7 +59,7 @@ fn lasts(cx: &BrokerContext, failure: &Failure) -> bool {
     cx.clock.elapsed() >= failure.since + LASTING
 }
 
-fn failing(cx: &BrokerContext, led: &[Led], of_bucket: Option<Failure>) -> Found {
+fn failing(cx: &BrokerContext, led: &[Led], of_bucket: Option<Failure>) -> Option<Problem> {
     let failed = led.iter().filter_map(|one| {
         let of_read =
             one.status.failed_read.iter().map(|read| &read.failure).filter(|it| !it.error.is_loss());
@@ -70,41 +67,55 @@ fn failing(cx: &BrokerContext, led: &[Led], of_bucket: Option<Failure>) -> Found
     });
     let failed: Vec<_> = failed.collect();
     let Some((first, failure)) = failed.first() else {
-        let error = &of_bucket?.error;
-        return Some((1, format!("remote storage cannot be used ({error}): {}", error.repair())));
+        return Some(unusable(&of_bucket?.error));
     };
 
-    let waiting = match failed.iter().filter(|(one, _)| !one.leader.has_begun()).count() {
-        0 => String::new(),
-        count => {
-            format!("; {count} of them are not served, because their logs may lack records of the bucket")
-        }
-    };
-    // It says more than the failures that follow from it.
+    // The failure of the bucket says more than those that follow from it.
     let error = &of_bucket.as_ref().unwrap_or(failure).error;
     let repair = match first.leader.loss() {
         Some(loss) if error.is_loss() => repair_of(&first.name, &loss),
         _ => error.repair().to_owned(),
     };
 
-    let count = failed.len();
-    let text = format!(
-        "remote storage fails for {count} partitions, the first is {} ({error}){waiting}{}: {repair}",
-        first.name,
-        oldest(cx, failed.iter().map(|(one, _)| *one)),
-    );
-    Some((count, text))
+    let mut consequence = "records are not copied to the bucket, or not read from it".to_owned();
+    consequence += &oldest_uncopied(cx, failed.iter().map(|(one, _)| *one));
+    let waiting = failed.iter().filter(|(one, _)| !one.leader.has_begun()).count();
+    if waiting > 0 {
+        consequence += &format!(
+            ". {} cannot be served, because the local log may lack records of the bucket",
+            count(waiting, "partition")
+        );
+    }
+
+    let partitions = count_with_first(failed.len(), "partition", &first.name);
+    let problem = Message {
+        fact: &format!("remote storage fails for {partitions}: {error}"),
+        consequence: &consequence,
+        repair: &repair,
+    }
+    .of(ProblemKind::RemoteStorageFailing, failed.len());
+    Some(problem)
 }
 
-fn oldest<'a>(cx: &BrokerContext, partitions: impl Iterator<Item = &'a Led>) -> String {
+fn unusable(error: &TierError) -> Problem {
+    Message {
+        fact: &format!("remote storage cannot be used ({error})"),
+        consequence: "tiered topics keep their records on the brokers' disks",
+        repair: error.repair(),
+    }
+    .of(ProblemKind::RemoteStorageFailing, 1)
+}
+
+/// A further sentence, if records wait to be copied.
+fn oldest_uncopied<'a>(cx: &BrokerContext, partitions: impl Iterator<Item = &'a Led>) -> String {
     let Some(oldest_ms) = partitions.filter_map(|one| one.status.oldest_uncopied_ms).min() else {
         return String::new();
     };
     let age = Duration::from_secs(plan::age(oldest_ms, cx.clock.now_ms()).as_secs());
-    format!("; the oldest record that is not copied is {} old", humantime::format_duration(age))
+    format!(". The oldest record that is not copied is {} old", humantime::format_duration(age))
 }
 
-fn not_restored(cx: &BrokerContext, image: &ClusterImage) -> Found {
+fn not_restored(cx: &BrokerContext, image: &ClusterImage) -> Option<Problem> {
     let named = cx.broker_config().store.backup_topics.iter().filter_map(|name| Some(image.topic(name)?.id));
     let topics: BTreeSet<_> = named.chain(image.restored_logs().map(|(topic, ..)| topic)).collect();
     let held: Vec<_> = topics.into_iter().filter_map(|topic| cx.partitions.topic_by_id(topic)).collect();
@@ -119,39 +130,56 @@ fn not_restored(cx: &BrokerContext, image: &ClusterImage) -> Found {
 
     let (first, error) = failed.next()?;
     let count = failed.count() + 1;
-    let mut text = format!(
-        "{count} partitions are not served until they have their backup, the first is {} ({error}): {}",
-        first.name(),
-        error.repair()
-    );
+    let mut repair = error.repair().to_owned();
     if matches!(error, TierError::Missing(_)) {
-        text += "; to go on without its records, delete the topic and create it again";
+        repair += ". To go on without its records, delete the topic and create it again";
     }
-    Some((count, text))
+
+    let problem = Message {
+        fact: &format!(
+            "the backup of {} cannot be read: {error}",
+            count_with_first(count, "partition", first.name())
+        ),
+        consequence: "such a partition is not served until it has its backup",
+        repair: &repair,
+    }
+    .of(ProblemKind::RemoteStorageFailing, count);
+    Some(problem)
 }
 
-fn setup(store: &Store, is_unmarked: bool) -> Found {
+fn setup(store: &Store, is_unmarked: bool) -> Option<Problem> {
     let mut warnings = store.warnings();
     if is_unmarked {
         warnings.push("the bucket is not used until the controller has it too: give all brokers the same remote.storage.url".to_owned());
     }
-    (!warnings.is_empty()).then(|| (warnings.len(), warnings.join("; ")))
+    if warnings.is_empty() {
+        return None;
+    }
+
+    // Each of them has its own consequence and repair.
+    Some(Problem {
+        kind: ProblemKind::RemoteStorageSetup,
+        count: warnings.len() as u64,
+        text: warnings.join("; "),
+    })
 }
 
 /// A partition without a manifest is in [`failing`].
-fn unreadable(led: &[Led]) -> Found {
+fn unreadable(led: &[Led]) -> Option<Problem> {
     let loaded = led.iter().filter(|one| one.leader.manifest().is_some());
     let mut lost = loaded.filter_map(|one| Some((&one.name, one.leader.loss()?)));
-
     let (name, loss) = lost.next()?;
     let count = lost.count() + 1;
-    let text = format!(
-        "records of {count} partitions cannot be read from the bucket, the first are {name} from offset {} ({}): {}",
-        loss.offsets.start,
-        loss.error,
-        repair_of(name, &loss)
-    );
-    Some((count, text))
+
+    let partitions =
+        count_with_first(count, "partition", format_args!("{name} from offset {}", loss.offsets.start));
+    let problem = Message {
+        fact: &format!("records of {partitions} cannot be read from the bucket: {}", loss.error),
+        consequence: "consumers stop before them",
+        repair: &repair_of(name, &loss),
+    }
+    .of(ProblemKind::RemoteRecordsUnreadable, count);
+    Some(problem)
 }
 
 fn repair_of(TopicPartition { topic, partition }: &TopicPartition, Loss { offsets, error }: &Loss) -> String {
@@ -168,10 +196,10 @@ fn repair_of(TopicPartition { topic, partition }: &TopicPartition, Loss { offset
         }
         _ => "the offsets that no manifest lists, whose objects stay in the bucket",
     };
-    format!("{}, or give up {which}: {command}", error.repair())
+    format!("{}. Or give up {which}: `{command}`", error.repair())
 }
 
-fn behind(cx: &BrokerContext, led: &[Led]) -> Found {
+fn behind(cx: &BrokerContext, led: &[Led]) -> Option<Problem> {
     let store = &cx.broker_config().store;
     let limit = store.request_timeout.saturating_mul(BEHIND_TIMEOUTS).saturating_add(store.task_interval);
     let is_late = |(_, since)| cx.clock.elapsed().saturating_sub(since) > limit;
@@ -181,30 +209,43 @@ fn behind(cx: &BrokerContext, led: &[Led]) -> Found {
     };
 
     let behind: Vec<_> = led.iter().filter(is_behind).collect();
-    let text = format!(
-        "the copying of {} partitions to the bucket is behind, so their disks fill and a restore would lack more records, the first is \
-         {}{}: look for a slow store, a low remote.log.manager.copy.max.bytes.per.second, replicas that are not in sync, \
-         or a transaction that stays open",
-        behind.len(),
-        behind.first()?.name,
-        oldest(cx, behind.iter().copied())
-    );
-    Some((behind.len(), text))
+    let partitions = count_with_first(behind.len(), "partition", &behind.first()?.name);
+
+    let problem = Message {
+    fact: &format!("the copying of {partitions} to the bucket is behind{}", oldest_uncopied(cx, behind.iter().copied())),
+    consequence: "the disks fill, and a restore would lack more records",
+    repair: "look for a slow store, a low remote.log.manager.copy.max.bytes.per.second, replicas that are not in sync, or a \
+                 transaction that stays open",
+}.of(ProblemKind::RemoteCopyBehind, behind.len());
+    Some(problem)
 }
 
-fn many_pieces(led: &[Led]) -> Found {
+fn many_pieces(led: &[Led]) -> Option<Problem> {
     let mut large =
         led.iter().filter(|one| one.leader.manifest().is_some_and(|it| it.pieces.len() >= PIECES_MAX));
     let first = &large.next()?.name;
     let count = large.count() + 1;
-    let text = format!(
-        "{count} partitions have {PIECES_MAX} or more pieces in the bucket, the first is {first}, and each new leader loads the list of all: \
-         raise segment.bytes and segment.ms, or lower the retention"
-    );
-    Some((count, text))
+
+    let partitions = count_with_first(count, "partition", first);
+    let problem = Message {
+        fact: &format!("the bucket has {PIECES_MAX} or more remote segments for each of {partitions}"),
+        consequence: "each new leader loads the list of all of them",
+        repair: "raise segment.bytes and segment.ms, or lower the retention",
+    }
+    .of(ProblemKind::RemotePiecesMany, count);
+    Some(problem)
 }
 
-fn read_only(image: &ClusterImage) -> Found {
-    let text = "this cluster is the rehearsal of a restore: it reads the bucket, but copies and deletes no records of tiered topics";
-    image.is_store_read_only().then(|| (1, text.to_owned()))
+fn read_only(image: &ClusterImage) -> Option<Problem> {
+    if !image.is_store_read_only() {
+        return None;
+    }
+
+    let problem = Message {
+        fact: "this cluster is the rehearsal of a restore",
+        consequence: "it reads the bucket, but copies and deletes no records of tiered topics",
+        repair: "remove it when the rehearsal is over",
+    }
+    .of(ProblemKind::RemoteStorageReadOnly, 1);
+    Some(problem)
 }

@@ -6,7 +6,7 @@ mod tiers;
 mod topics;
 
 use crate::broker::Broker;
-use crate::client::reports::{ProblemKind, WarningKind};
+use crate::client::reports::{Problem, ProblemKind, Severity};
 use crate::telemetry::metrics::{Scrape, report};
 
 pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
@@ -27,7 +27,6 @@ pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
         gauge ketcd_broker_fetch_session_bytes = broker.fetches.sessions.size_bytes();
     }
     report_problems(scrape, broker);
-    report_warnings(scrape, broker);
     report_directories(scrape, broker);
     report_metadata(scrape, broker);
     groups::write(scrape, broker);
@@ -40,29 +39,24 @@ pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
     }
 }
 
-/// Every kind has a sample, so that an alert can distinguish "none" from "not scraped".
 fn report_problems(scrape: &mut Scrape<'_>, broker: &Broker) {
-    let problems = broker.reports.problems();
-    let samples = ProblemKind::ALL.map(|kind| {
-        let count: u64 = problems.iter().filter(|one| one.kind == kind).map(|one| one.count).sum();
-        ([("kind", kind.name())], count as f64)
-    });
+    let problems = counts_by_kind(&broker.reports.problems(), Severity::Failure);
+    let warnings = counts_by_kind(&broker.reports.warnings(), Severity::Warning);
     report! { scrape =>
         /// Problems that need an operator, by kind; /readyz?verbose has the details
-        gauge ketcd_problems each samples;
+        gauge ketcd_problems each problems;
+        /// Risks that are not yet failures, by kind; /readyz?verbose has the details
+        gauge ketcd_warnings each warnings;
     }
 }
 
-fn report_warnings(scrape: &mut Scrape<'_>, broker: &Broker) {
-    let warnings = broker.reports.warnings();
-    let samples = WarningKind::ALL.map(|kind| {
-        let count: usize = warnings.iter().filter(|one| one.kind == kind).map(|one| one.count).sum();
+/// Every kind has a sample, so that an alert can distinguish "none" from "not scraped".
+fn counts_by_kind(problems: &[Problem], severity: Severity) -> Vec<([(&'static str, &'static str); 1], f64)> {
+    let sample = |kind: ProblemKind| {
+        let count: u64 = problems.iter().filter(|one| one.kind == kind).map(|one| one.count).sum();
         ([("kind", kind.name())], count as f64)
-    });
-    report! { scrape =>
-        /// Risks that are not yet failures, by kind; /readyz?verbose has the details
-        gauge ketcd_warnings each samples;
-    }
+    };
+    severity.kinds().map(sample).collect()
 }
 
 fn report_directories(scrape: &mut Scrape<'_>, broker: &Broker) {

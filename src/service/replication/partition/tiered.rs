@@ -135,7 +135,7 @@ impl Partition {
         };
         let had_manifest = applied.state.manifest_in == Some(tier.generation());
         self.request_isr_check();
-        let expected = Expected { had_manifest, is_restored: applied.image.are_logs_lost() };
+        let expected = Expected { had_manifest, is_restored: applied.image.is_restored_from_bucket() };
         Some(tier.lead(Leadership { log: Arc::clone(&self.log), term, expected, listener: self.downgrade() }))
     }
 

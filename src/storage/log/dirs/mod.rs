@@ -40,7 +40,7 @@ use super::partition_log::registry::{LogRegistry, open_logs_max};
 use super::partition_log::writer_queue::Closed;
 use super::partition_log::{ClosedLogState, Log, LogTable};
 use crate::config::TopicConfig;
-use crate::sys::{Faults, host};
+use crate::sys::host;
 use crate::types::mutation::{Mutation, mutated};
 use crate::types::{BrokerId, Clock, MaybeFuture, TopicId, TopicPartition, random};
 
@@ -493,7 +493,8 @@ impl LogDirs {
     }
 
     /// Fault injection for tests: the faults of the opened directory number `at`.
-    pub fn faults(&self, at: usize) -> Option<&Faults> {
+    #[cfg(any(test, feature = "testing"))]
+    pub fn faults(&self, at: usize) -> Option<&crate::sys::Faults> {
         self.shared.log_dirs.get(at).map(|log_dir| log_dir.volume.faults())
     }
 }

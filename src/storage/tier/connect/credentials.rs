@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use super::error::CredentialsError;
+
 /// Values by their names in lower case, which are the keys of `object_store`.
 pub type Entries = Vec<(String, String)>;
 
@@ -34,8 +36,8 @@ pub fn of_environment(env: &BTreeMap<String, String>, prefix: &str) -> Entries {
 }
 
 /// Reads Google's JSON key, AWS's file, a file of variables or Azure's connection string. Of several profiles it takes `profile`, else
-/// the default one. An error is the end of a sentence that starts with the file, and has nothing of its text.
-pub fn of_file(text: &str, profile: Option<&str>) -> Result<Entries, String> {
+/// the default one.
+pub fn of_file(text: &str, profile: Option<&str>) -> Result<Entries, CredentialsError> {
     if text.trim_start().starts_with('{') {
         return Ok(vec![("service_account_key".to_owned(), text.replace(char::is_control, " "))]);
     }
@@ -53,7 +55,7 @@ pub fn of_file(text: &str, profile: Option<&str>) -> Result<Entries, String> {
         let line = if is_connection_string { line.trim_end_matches(['"', '\'']) } else { line };
         for part in line.split_terminator(|letter| is_connection_string && letter == ';') {
             let (name, value) =
-                part.split_once(['=', ':']).ok_or(format!("has no NAME=VALUE in line {number}"))?;
+                part.split_once(['=', ':']).ok_or(CredentialsError::NoValue { line: number })?;
             profiles.entry(current).or_default().extend(entry(name.trim_start_matches("export "), value));
         }
     }
@@ -61,9 +63,7 @@ pub fn of_file(text: &str, profile: Option<&str>) -> Result<Entries, String> {
         return Ok(profiles.into_values().flatten().collect());
     }
     let profile = profile.unwrap_or("default");
-    profiles
-        .remove(profile)
-        .ok_or(format!("has no profile [{profile}]: the variable AWS_PROFILE chooses one"))
+    profiles.remove(profile).ok_or_else(|| CredentialsError::NoProfile(profile.to_owned()))
 }
 
 /// A comment begins a line or follows white space, but not as the first word of a value or inside of quotes.

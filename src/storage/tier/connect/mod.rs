@@ -4,6 +4,7 @@
 //! the crate's builder chooses another source, and builds no client if none holds, unless `remote.storage.instance.credentials` is set.
 
 mod credentials;
+mod error;
 pub mod lifecycle;
 
 use std::collections::BTreeMap;
@@ -22,6 +23,7 @@ use object_store::prefix::PrefixStore;
 use object_store::{BackoffConfig, ClientOptions, ObjectStore, RetryConfig};
 
 use self::credentials::Entries;
+use self::error::{SetupError, CredentialsError};
 use self::lifecycle::LifecycleReader;
 use crate::config::StoreConfig;
 use crate::config::url::{Url, is_name};
@@ -40,6 +42,7 @@ const RETRY: RetryConfig = RetryConfig {
     retry_timeout: Duration::from_secs(5),
 };
 
+const CREDENTIALS_FILE: &str = "remote.storage.credentials.file";
 const NO_CHECKSUMS: &str =
     "uploads to this kind of store have no checksum, so only TLS protects them on their way";
 
@@ -88,19 +91,19 @@ impl Connection {
 }
 
 /// Reads files and the environment, but does not call the store.
-pub fn connect(config: &StoreConfig, checksums: &Checksums) -> Result<Connection, String> {
-    let url = config.url.as_deref().ok_or("remote.storage.url is not set")?;
-    let url = Url::parse(url).map_err(|rule| format!("remote.storage.url {rule}"))?;
+pub fn connect(config: &StoreConfig, checksums: &Checksums) -> Result<Connection, SetupError> {
+    let url = config.url.as_deref().ok_or(SetupError::NoUrl)?;
+    let url = Url::parse(url).map_err(|rule| SetupError::InvalidUrl { rule: rule.to_string() })?;
     let (variables, build): (_, fn(&Cloud<'_>) -> Built) = match url.scheme {
         "s3" => ("AWS_", s3),
         "gs" => ("GOOGLE_", gcs),
         "az" => ("AZURE_", azure),
         "file" => return folder(&format!("/{}", url.path)),
-        _ => return Err("remote.storage.url must begin with s3://, gs://, az:// or file://".to_owned()),
+        _ => return Err(SetupError::UnknownScheme),
     };
 
     http::install_crypto_provider();
-    let prefix = Path::parse(&url.path).map_err(|error| error.to_string())?;
+    let prefix = Path::parse(&url.path)?;
     let mut cloud = Cloud {
         config,
         checksums,
@@ -110,12 +113,13 @@ pub fn connect(config: &StoreConfig, checksums: &Checksums) -> Result<Connection
         warnings: Vec::new(),
     };
     cloud.read_credentials()?;
-    build(&cloud).map_err(|error| shown(cause(&*error), &cloud.secrets()))
+    build(&cloud).map_err(|error| SetupError::Client { cause: shown(cause(&*error), &cloud.secrets()) })
 }
 
 /// The folder is not created: if a volume is not mounted, records must not go to the disk below it.
-fn folder(path: &str) -> Result<Connection, String> {
-    let failed = |error: &(dyn Error + 'static)| format!("folder {path} cannot be used: {}", cause(error));
+fn folder(path: &str) -> Result<Connection, SetupError> {
+    let failed =
+        |error: &(dyn Error + 'static)| SetupError::Folder { path: path.to_owned(), cause: cause(error) };
     read::directory(path.as_ref()).map_err(|error| failed(&error))?;
     let folder = LocalFileSystem::new_with_prefix(path).map_err(|error| failed(&error))?;
     let objects = Arc::new(folder.with_fsync(true).with_automatic_cleanup(true));
@@ -147,7 +151,7 @@ impl Cloud<'_> {
         self.entries.iter().rfind(|(name, _)| name == wanted).map(|(_, value)| &**value)
     }
 
-    fn read_credentials(&mut self) -> Result<(), String> {
+    fn read_credentials(&mut self) -> Result<(), SetupError> {
         const SHARED_FILE: &str = "AWS_SHARED_CREDENTIALS_FILE";
 
         if self.entry("aws_config_file").is_some() {
@@ -157,7 +161,7 @@ impl Cloud<'_> {
             );
         }
         if let Some(path) = &self.config.credentials_file {
-            return self.read_file("remote.storage.credentials.file", path);
+            return self.read_file(CREDENTIALS_FILE, path);
         }
 
         let Some(path) = self.entry("aws_shared_credentials_file").map(str::to_owned) else { return Ok(()) };
@@ -173,11 +177,11 @@ impl Cloud<'_> {
     }
 
     /// The credentials of the file replace all of the environment.
-    fn read_file(&mut self, setting: &str, path: &std::path::Path) -> Result<(), String> {
+    fn read_file(&mut self, setting: &'static str, path: &std::path::Path) -> Result<(), SetupError> {
         let of_file = read::text(path)
-            .map_err(|error| format!("cannot be read: {error}"))
+            .map_err(CredentialsError::Unreadable)
             .and_then(|text| credentials::of_file(&text, self.entry("aws_profile")))
-            .map_err(|why| format!("{setting} {} {why}", path.display()))?;
+            .map_err(|cause| SetupError::CredentialsFile { setting, path: path.to_owned(), cause })?;
 
         self.entries.retain(|(name, _)| !credentials::is_identity(name));
         self.entries.extend(of_file);
@@ -228,16 +232,16 @@ impl Cloud<'_> {
         known.chain(endpoint).fold(builder, |builder, (key, value)| set(builder, key, value.to_owned()))
     }
 
-    fn require_credentials(&self, are_given: bool, wanted: &str) -> Result<(), String> {
+    fn require_credentials(&self, are_given: bool, wanted: &'static str) -> Result<(), SetupError> {
         match &self.config.credentials_file {
             _ if are_given => Ok(()),
-            Some(path) => {
-                Err(format!("remote.storage.credentials.file {} must have {wanted}", path.display()))
-            }
+            Some(path) => Err(SetupError::CredentialsFile {
+                setting: CREDENTIALS_FILE,
+                path: path.clone(),
+                cause: CredentialsError::Incomplete { wanted },
+            }),
             None if self.config.instance_credentials => Ok(()),
-            None => Err("there are no credentials: set remote.storage.credentials.file, or \
-                         remote.storage.instance.credentials=true to ask the cloud's metadata address"
-                .to_owned()),
+            None => Err(SetupError::NoCredentials),
         }
     }
 
@@ -272,8 +276,9 @@ fn s3(cloud: &Cloud<'_>) -> Built {
     let has = |key| value(key).is_some();
     let are_given = (has(AccessKeyId) && has(SecretAccessKey)) || (has(WebIdentityTokenFile) && has(RoleArn));
     let ignores_role = has(RoleArn) && (has(AccessKeyId) || !has(WebIdentityTokenFile));
-    let required = cloud.require_credentials(are_given, "aws_access_key_id and aws_secret_access_key");
-    required.map_err(|error| if ignores_role { NO_ROLE.to_owned() } else { error })?;
+    if let Err(error) = cloud.require_credentials(are_given, "aws_access_key_id and aws_secret_access_key") {
+        return Err(if ignores_role { NO_ROLE.into() } else { error.into() });
+    }
 
     // These go into headers, where the crate does not expect other characters.
     let is_odd = |key| value(key).is_some_and(|text| !text.bytes().all(|byte| byte.is_ascii_graphic()));

@@ -14,7 +14,6 @@ use std::path::PathBuf;
 use self::plan::{Plan, empty, take_new_directory};
 use self::source::SourceCluster;
 use super::prelude::*;
-use crate::admin::words::bytes;
 use crate::embedded_etcd::{self, EmbeddedEtcd, EmbeddedOptions};
 use crate::log::adopt::Target;
 use crate::metadata::backup::Backup;
@@ -23,6 +22,7 @@ use crate::metadata::inspect::StoredCluster;
 use crate::metadata::keys::Keys;
 use crate::metadata::{ConnectionOptions, MetadataError};
 use crate::sys::files::read;
+use crate::types::words::bytes;
 
 /// Options of `ketcd adopt`.
 #[derive(Debug, clap::Args)]

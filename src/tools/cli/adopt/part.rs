@@ -10,11 +10,11 @@ use uuid::Uuid;
 use super::plan::{Plan, found_logs, replica_logs, take_new_directory};
 use super::source::SourceKind;
 use super::{AdoptArgs, store};
-use crate::admin::words::list;
 use crate::cli::prelude::*;
 use crate::metadata::backup::Backup;
 use crate::migration::replicas::{self, ReplicaLog};
 use crate::sys::files::{read, small_file};
+use crate::types::words::list;
 use crate::types::{BrokerId, TopicId, checksum};
 
 /// Name of the file in the new directory of a broker.

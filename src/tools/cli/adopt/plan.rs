@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use uuid::Uuid;
 
 use super::source::{SourceCluster, SourceKind, logs_in};
-use crate::admin::words::bytes;
 use crate::cli::log::lock_to_change;
 use crate::cli::prelude::*;
 use crate::log::adopt::{SourceDirectory, SourceLog, is_unfinished};
@@ -16,6 +15,7 @@ use crate::migration::replicas::{self, Difference, ReplicaLog, ReplicaLogs};
 use crate::sys::files::owner::{create_for_owner_of, owner_of, owner_of_new_files};
 use crate::sys::files::read;
 use crate::sys::{DirectoryLock, Volume};
+use crate::types::words::bytes;
 use crate::types::{BrokerId, LeaderEpoch, Offset, TopicId, random};
 
 /// The plan of an adoption.

@@ -50,7 +50,9 @@ fn jaas(settings: &Settings, mechanism: Mechanism) -> Outcome<Option<JaasConfig>
 
     let process = LoadOptions::from_process(Mode::Broker, Arc::new(sys::files::read::text));
     let Some(location) = JaasLocation::find(&process.env) else { return Ok(None) };
-    let file = location.load(&*process.read).map_err(|why| Error::invalid(why).at(location.variable))?;
+    let file = location
+        .load(&*process.read)
+        .map_err(|error| Error::invalid(error.to_string()).at(location.variable))?;
     Ok(file.of_client(mechanism))
 }
 

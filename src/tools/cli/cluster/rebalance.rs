@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::broker::controller::balance::REBALANCE;
 use crate::cli::prelude::*;
 use crate::client::admin::configs::Resource;
-use crate::client::reports::{PREVIEW_ENTRY, RebalancePreview};
+use crate::client::reports::{REBALANCE_PREVIEW, RebalancePreview};
 
 /// Options of `ketcd cluster rebalance`.
 #[derive(Debug, clap::Args)]
@@ -72,8 +72,8 @@ async fn preview(cluster: &mut Cluster) -> Outcome<RebalancePreview> {
 }
 
 async fn asked(cluster: &mut Cluster, id: i32) -> Outcome<RebalancePreview> {
-    let value = cluster.broker(id).await?.broker_config_entry(id, PREVIEW_ENTRY).await?;
-    let preview = value.and_then(|value| serde_json::from_str(&value).ok());
+    let value = cluster.broker(id).await?.broker_config_entry(id, REBALANCE_PREVIEW.name).await?;
+    let preview = value.and_then(|value| REBALANCE_PREVIEW.decode(&value).ok());
     preview.ok_or_else(|| {
         Error::failure(format!("broker {id} does not report what would move: it runs another version"))
     })

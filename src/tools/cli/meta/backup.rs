@@ -132,7 +132,7 @@ pub(super) fn file_at(path: &Path) -> Outcome<PathBuf> {
 pub fn read_backup(path: &Path) -> Outcome<Backup> {
     let read = changes::read(path).and_then(|read| read.ok_or_else(|| io::ErrorKind::NotFound.into()));
     let backup = read.map_err(|error| Error::cannot_read(path, &error))?;
-    backup.map_err(|error| Error::failure(error).at(path.display()))
+    backup.map_err(|error| Error::failure(error.to_string()).at(path.display()))
 }
 
 /// Cluster, revision, time and size of a backup.

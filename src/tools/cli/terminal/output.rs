@@ -15,8 +15,8 @@ use crate::admin::Outcome;
 use crate::types::Clock;
 use crate::types::text::{printable, printable_json};
 
-pub use crate::admin::words::{bytes, count, list, seconds};
 pub use crate::records::output::{Stdout, json_line, text_line};
+pub use crate::types::words::{bytes, count, list, seconds};
 
 /// Blanks between two columns.
 const GAP: usize = 2;

@@ -7,7 +7,7 @@ use super::undelete;
 use crate::broker::admin::adoption::TOPIC_ID_CONFIG;
 use crate::cli::prelude::*;
 use crate::client::admin::topics::new_topic;
-use crate::client::reports::{STRAYS_ENTRY, StrayLog};
+use crate::client::reports::{STRAYS, StrayLog};
 use crate::types::TopicId;
 
 /// Options of `ketcd topic strays`.
@@ -114,7 +114,7 @@ async fn find(cluster: &mut Cluster) -> Outcome<Vec<StrayOfBroker>> {
 pub(super) async fn all(cluster: &mut Cluster) -> Outcome<Vec<StrayOfBroker>> {
     let mut strays = Vec::new();
     for broker in cluster.brokers().await? {
-        let logs: Vec<StrayLog> = cluster.listed_by(broker, STRAYS_ENTRY, "stray logs").await?;
+        let logs = cluster.listed_by(broker, &STRAYS, "stray logs").await?;
         strays.extend(logs.into_iter().map(|log| StrayOfBroker { broker, log }));
     }
     Ok(strays)

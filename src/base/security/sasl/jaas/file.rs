@@ -12,6 +12,14 @@ use crate::security::sasl::Mechanism;
 const VARIABLES: [&str; 3] = ["KAFKA_OPTS", "EXTRA_ARGS", "JAVA_TOOL_OPTIONS"];
 const PROPERTY: &str = "java.security.auth.login.config";
 
+#[derive(Debug, thiserror::Error)]
+pub enum JaasFileError {
+    #[error("the JAAS file {} cannot be read: {cause}", path.display())]
+    Unreadable { path: PathBuf, cause: io::Error },
+    #[error("the JAAS file {} {mistake}, in line {line}", path.display())]
+    Malformed { path: PathBuf, mistake: &'static str, line: usize },
+}
+
 /// Where the file is.
 pub struct JaasLocation {
     pub variable: &'static str,
@@ -31,16 +39,14 @@ impl JaasLocation {
         })
     }
 
-    /// The error is a sentence that names the file.
-    pub fn load(&self, read: impl Fn(&Path) -> io::Result<String>) -> Result<JaasFile, String> {
-        let path = self.path.display();
+    pub fn load(&self, read: impl Fn(&Path) -> io::Result<String>) -> Result<JaasFile, JaasFileError> {
         let text =
-            read(&self.path).map_err(|error| format!("the JAAS file {path} cannot be read: {error}"))?;
+            read(&self.path).map_err(|cause| JaasFileError::Unreadable { path: self.path.clone(), cause })?;
 
         let mut reader = Reader::new(&text, Syntax::Java);
-        let mut sections = reader.sections().map_err(|why| {
+        let mut sections = reader.sections().map_err(|mistake| {
             let line = text.strip_suffix(reader.rest()).unwrap_or_default().split('\n').count();
-            format!("the JAAS file {path} {why}, in line {line}")
+            JaasFileError::Malformed { path: self.path.clone(), mistake, line }
         })?;
 
         for value in sections.values_mut().flatten().flat_map(|entry| entry.options.values_mut()) {

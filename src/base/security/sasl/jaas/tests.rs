@@ -58,7 +58,7 @@ fn incomplete_entries_are_errors() {
 fn file(text: &str) -> Result<JaasFile, String> {
     let options = "-Xmx1g -Dsecret=three -Djava.security.auth.login.config=\"/etc/jaas.conf\"";
     let location = JaasLocation::find(&[("KAFKA_OPTS".to_owned(), options.to_owned())].into()).unwrap();
-    location.load(|_| Ok(text.to_owned()))
+    location.load(|_| Ok(text.to_owned())).map_err(|error| error.to_string())
 }
 
 #[test]

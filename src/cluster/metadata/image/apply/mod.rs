@@ -18,7 +18,6 @@ use crate::metadata::keys::{
     KeyError, Keys, PartitionImage, ProducerIdsValue, Record, ReplicaEntry, TopicNameValue, TopicValue,
     ValueError,
 };
-use crate::metadata::tiers;
 use crate::security::authorizer::{AclEntry, Operation, Permission};
 use crate::types::{BrokerEpoch, BrokerId, ControllerEpoch, PartitionEpoch, TopicId};
 
@@ -238,7 +237,13 @@ impl Builder<'_> {
             Key::Partition(topic, partition) => {
                 copy_entry(&known.partition_extras, &mut image.partition_extras, &(*topic, *partition));
             }
-            Key::Config(entity) => copy_entry(&known.configs, &mut image.configs, entity),
+            Key::Config(entity) => {
+                if let Some(entries) = known.configs.get(entity)
+                    && image.tiers.put(entity, entries).is_ok()
+                {
+                    image.configs.insert(entity.clone(), Arc::clone(entries));
+                }
+            }
             Key::Acls(resource) => {
                 if let Some(entries) = known.acls.get(resource) {
                     Arc::make_mut(&mut image.acls).insert(resource.clone(), entries.clone());
@@ -337,7 +342,7 @@ impl Builder<'_> {
             }
             Key::Config(entity) => {
                 let config = Record::<ConfigValue>::decode(value)?.value;
-                tiers::check_entries(entity, &config.entries)?;
+                image.tiers.put(entity, &config.entries)?;
                 if config.entries.is_empty() && key.stays_when_empty() {
                     image.configs.remove(entity);
                 } else {
@@ -377,7 +382,10 @@ impl Builder<'_> {
                 image.topic_values.remove(id);
             }
             Key::Partition(topic, partition) => self.delete_partition(*topic, *partition),
-            Key::Config(entity) => drop(image.configs.remove(entity)),
+            Key::Config(entity) => {
+                image.configs.remove(entity);
+                image.tiers.remove(entity);
+            }
             Key::Acls(resource) => drop(Arc::make_mut(&mut image.acls).remove(resource)),
             Key::Held(key) => drop(image.held.remove(key.as_ref())),
             // ketcd never deletes the cluster key; the watch refuses an etcd without it.

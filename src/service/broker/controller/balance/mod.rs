@@ -25,7 +25,7 @@ use crate::broker::admin::reassignments::{Reassign, find_partition};
 use crate::broker::context::BrokerContext;
 use crate::broker::election::after_restore::AfterRestore;
 use crate::broker::peers::Peers;
-use crate::client::reports::ProblemKind;
+use crate::client::reports::{Message, Problem, ProblemKind};
 use crate::config::{Balancing, CORDONED_LOG_DIRS};
 use crate::controller::balance::{self, BrokerPolicy, Goal, Member, Move, PartitionAssignment, Plan};
 use crate::controller::kept_logs;
@@ -36,6 +36,7 @@ use crate::metadata::MetadataError;
 use crate::metadata::image::{ClusterImage, ConfigEntity, PartitionImage, TopicImage};
 use crate::replication::{election, reassignment};
 use crate::types::BrokerId;
+use crate::types::words::count;
 
 /// Cluster-wide configuration key: the controller spreads replicas evenly over all brokers.
 pub const REBALANCE: &str = "ketcd.rebalance";
@@ -94,13 +95,13 @@ pub(in crate::broker) async fn run(balancer: Balancer, stop: CancellationToken) 
             memory = None;
             (IDLE, None)
         };
-        balancer.cx.health.set_problem(ProblemKind::ReplicasNotReplaced, stuck);
+        balancer.cx.health.set(ProblemKind::ReplicasNotReplaced, stuck);
         pause = next;
     }
 }
 
 /// Returns the time until the next round, and the replicas that cannot be replaced.
-async fn round(balancer: &Balancer, memory: &mut BalancerState) -> (Duration, Option<(usize, String)>) {
+async fn round(balancer: &Balancer, memory: &mut BalancerState) -> (Duration, Option<Problem>) {
     let image = balancer.cx.image();
     let keys = balancer.cx.config.balancing(&balancer.cx.dynamic(&image));
     let mut counts = with_replicas(&balancer.cx, &image);
@@ -149,14 +150,20 @@ fn with_replicas(cx: &BrokerContext, image: &Arc<ClusterImage>) -> BTreeMap<Brok
     counts
 }
 
-fn not_replaced(gone: &BTreeMap<BrokerId, usize>) -> Option<(usize, String)> {
+fn not_replaced(gone: &BTreeMap<BrokerId, usize>) -> Option<Problem> {
     let first = gone.keys().next()?;
-    let count = gone.values().sum();
-    let text = format!(
-        "{count} replicas of brokers that are gone, such as broker {first}, cannot be replaced: their partitions have no leader, or no other \
-         broker is left or has room (replica.replacement.disk.percent): start a broker, or give the others larger disks"
-    );
-    Some((count, text))
+    let replicas = gone.values().sum();
+
+    let problem = Message {
+    fact: &format!(
+            "{} of brokers that are gone, such as broker {first}, cannot be replaced. Either the partition has no leader, or no other \
+             broker is left or has room (replica.replacement.disk.percent)",
+        count(replicas, "replica")
+    ),
+    consequence: "such a partition stays under-replicated",
+    repair: "start a broker, or give the others larger disks",
+}.of(ProblemKind::ReplicasNotReplaced, replicas);
+    Some(problem)
 }
 
 /// Starts a rebalance if brokers have joined and the configuration asks for it.

@@ -18,13 +18,14 @@ use crate::broker::context::BrokerContext;
 use crate::broker::context::image_updates::ImageUpdates;
 use crate::broker::context::partitions::PartitionId;
 use crate::broker::peers::Peers;
-use crate::client::reports::{Problem, ProblemKind};
+use crate::client::reports::{Message, Problem, ProblemKind};
 use crate::log::{RemovalReason, Stray};
 use crate::metadata::PartitionOutcome;
 use crate::metadata::image::{ClusterImage, SelectedTopics, TopicImage};
 use crate::metadata::restore::held;
 use crate::replication::election::ElectionRules;
 use crate::replication::{Partition, restored};
+use crate::types::words::{count, count_with_first};
 use crate::types::{BrokerId, Offset, RestoreId, TopicId};
 
 /// Pause between two rounds while partitions wait for logs.
@@ -119,7 +120,7 @@ impl AfterRestore {
                 self.add_lost_partitions(image, topic, &reports, &mut waiting).await;
             }
         }
-        self.cx.health.set_problem(ProblemKind::EtcdRolledBack, waiting.problem(image));
+        self.cx.health.set(ProblemKind::EtcdRolledBack, waiting.problem(image));
         restored.is_empty() && !has_strays
     }
 
@@ -251,14 +252,17 @@ impl AfterRestore {
         let held: Vec<_> = held::in_force(&image).map(|(_, value)| value).collect();
         let source = &held.first()?.source;
         let what: Vec<&str> = held.iter().flat_map(|value| &value.what).map(String::as_str).collect();
-        let text = format!(
-            "the restored metadata lacks later changes, so {} of its values do not apply and safer ones are used ({}): `ketcd meta restore \
-             --accept` lists all and with --yes applies them; `ketcd meta restore FILE --replace` shows how the metadata would come back from \
-             {source}, without the changes since then",
-            what.len(),
-            what.iter().take(HELD_NAMED).copied().collect::<Vec<_>>().join("; "),
-        );
-        Some(Problem { kind: ProblemKind::RestoredValuesHeld, count: what.len() as u64, text })
+        let named = what.iter().take(HELD_NAMED).copied().collect::<Vec<_>>().join("; ");
+
+        let problem = Message {
+    fact: "the restored metadata lacks later changes",
+    consequence: &format!("safer values are used in place of {} ({named})", count(what.len(), "restored value")),
+    repair: &format!(
+                "`ketcd meta restore --accept` lists all, and with --yes applies them. `ketcd meta restore FILE --replace` shows how the \
+                 metadata would come back from {source}, without the changes since then"
+    ),
+}.of(ProblemKind::RestoredValuesHeld, what.len());
+        Some(problem)
     }
 }
 
@@ -271,31 +275,34 @@ pub(in crate::broker) fn is_newer_than_etcd(image: &ClusterImage, partition: &Pa
 }
 
 impl Waiting {
-    fn problem(&self, image: &ClusterImage) -> Option<(usize, String)> {
+    fn problem(&self, image: &ClusterImage) -> Option<Problem> {
         let (id, index) = self.partitions.first()?;
         let topic = image.topics.get(id)?;
-        let count = self.partitions.len();
+        let named =
+            count_with_first(self.partitions.len(), "partition", format_args!("{}-{index}", topic.name));
+
         let (running, offline): (Vec<&BrokerId>, Vec<_>) =
             self.brokers.iter().partition(|id| image.brokers.contains_key(*id));
         let list = |ids: &[&BrokerId]| ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-        let cause = match (offline.as_slice(), running.as_slice()) {
-            ([], []) => "the broker with the most complete log is stopping".to_owned(),
+        let repair = match (offline.as_slice(), running.as_slice()) {
+            ([], []) => "wait for the broker with the most complete log, which is stopping".to_owned(),
             ([], running) => format!(
-                "brokers cannot report their logs ({}): see their problems, or upgrade them",
+                "see the problems of the brokers that cannot report their logs ({}), or upgrade them",
                 list(running)
             ),
             (offline, _) => format!("start the missing brokers ({})", list(offline)),
         };
-        let without = if topic.partition(*index).is_some() {
+        let without_them = if topic.partition(*index).is_some() {
             "`ketcd cluster elect --unclean` goes on without them"
         } else {
             "`ketcd cluster drain BROKER --replicas` and `ketcd cluster unregister BROKER` go on without one"
         };
-        let text = format!(
-            "etcd was restored from a backup, and {count} partitions wait until their logs are compared, the first is {}-{index}: {cause}; \
-             `ketcd meta restore` brings newer metadata back; {without}, and gives up records that only they have",
-            topic.name
-        );
-        Some((count, text))
+
+        let problem = Message {
+    fact: "etcd was restored from a backup",
+    consequence: &format!("{named} must wait until the logs are compared"),
+    repair: &format!("{repair}. `ketcd meta restore` brings newer metadata back. {without_them}, at the price of the records that only they have"),
+}.of(ProblemKind::EtcdRolledBack, self.partitions.len());
+        Some(problem)
     }
 }

@@ -9,9 +9,7 @@ use super::AfterRestore;
 use crate::broker::context::partitions::PartitionId;
 use crate::broker::election::by_logs::{add_report, compared_log, restored_log};
 use crate::broker::strays::extent_of;
-use crate::client::reports::{
-    RESTORED_LOGS_ENTRY, RESTORED_REPLICAS_ENTRY, RestoredLog, RestoredLogs, STRAYS_ENTRY, StrayLog,
-};
+use crate::client::reports::{RESTORED_LOGS, RESTORED_REPLICAS, RestoredLog, RestoredLogs, STRAYS, StrayLog};
 use crate::metadata::image::ClusterImage;
 use crate::replication::restored::{ComparedLog, ComparedLogs};
 use crate::replication::{OfflineReason, Partition, Role};
@@ -95,7 +93,7 @@ impl AfterRestore {
         Some(report)
     }
 
-    /// The value of [`RESTORED_REPLICAS_ENTRY`].
+    /// The value of [`RESTORED_REPLICAS`].
     pub fn report_replicas(&self) -> Vec<RestoredLog> {
         if self.cx.metadata.is_fenced() {
             return Vec::new();
@@ -115,7 +113,7 @@ impl AfterRestore {
     pub(in crate::broker) async fn reports(self: &Arc<Self>, image: &Arc<ClusterImage>) -> LogReports {
         let here = Arc::clone(self);
         let own = self.cx.log_dirs.on_storage_thread(move || here.report_logs()).await;
-        let others = self.peers.lists_of_others::<Option<RestoredLogs>>(RESTORED_LOGS_ENTRY).await;
+        let others = self.peers.lists_of_others(&RESTORED_LOGS).await;
         let mut reports = LogReports::default();
         for (broker, list) in others.into_iter().chain([(self.cx.id(), Ok(vec![own]))]) {
             match list.map(|mut list| list.pop()) {
@@ -135,9 +133,8 @@ impl AfterRestore {
 
     /// Makes reports of what brokers of earlier versions list: their replicas and their strays.
     async fn add_earlier_versions(&self, image: &Arc<ClusterImage>, reports: &mut LogReports) {
-        let mut strays: BTreeMap<_, _> =
-            self.peers.lists_of_others::<StrayLog>(STRAYS_ENTRY).await.into_iter().collect();
-        let mut replicas = self.peers.lists_of_others::<RestoredLog>(RESTORED_REPLICAS_ENTRY).await;
+        let mut strays: BTreeMap<_, _> = self.peers.lists_of_others(&STRAYS).await.into_iter().collect();
+        let mut replicas = self.peers.lists_of_others(&RESTORED_REPLICAS).await;
         replicas.retain(|(broker, _)| reports.of_earlier_versions.contains(broker));
         for (broker, replicas) in replicas {
             let (Ok(replicas), Some(Ok(strays))) = (replicas, strays.remove(&broker)) else { continue };

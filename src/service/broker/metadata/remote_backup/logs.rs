@@ -5,13 +5,14 @@ use std::sync::Arc;
 use ketcd_base::debug;
 
 use super::{Writer, pause_after};
-use crate::client::reports::WarningKind;
+use crate::client::reports::{Message, Problem, ProblemKind};
 use crate::metadata::image::{ClusterImage, ConfigEntity};
-use crate::metadata::tiers::restored_log_entry;
+use crate::metadata::tiers;
 use crate::replication::Partition;
 use crate::tier::log_backup::LogBackup;
 use crate::tier::{Bucket as _, TierResult, backup};
 use crate::types::Offset;
+use crate::types::words::count_with_first;
 
 impl Writer {
     /// A partition that is large or fails does not hold back the others.
@@ -27,7 +28,7 @@ impl Writer {
         let mut outcome = Ok(());
         for partition in partitions {
             match self.is_behind_backup(image, &partition).await {
-                Ok(true) => warning = warning.or_else(|| Some((1, behind_backup(&partition)))),
+                Ok(true) => warning = warning.or_else(|| Some(behind_backup(&partition))),
                 Ok(false) => outcome = outcome.and(self.write_log(image, &partition).await),
                 Err(error) => outcome = Err(error),
             }
@@ -37,7 +38,7 @@ impl Writer {
             }
         }
 
-        self.cx.health.set_warning(WarningKind::RemoteBackupIncomplete, warning);
+        self.cx.health.set(ProblemKind::RemoteBackupIncomplete, warning);
         outcome
     }
 
@@ -105,7 +106,7 @@ impl Writer {
             let stable =
                 self.cx.partitions.topic_by_id(topic).and_then(|held| held.partition(index)?.stable_end());
             if stable.is_some_and(|(_, stable_end)| stable_end >= end) || image.is_gone(topic) {
-                ended.push(restored_log_entry(topic, index));
+                ended.push((topic, index));
             }
         }
         if ended.is_empty() {
@@ -113,7 +114,7 @@ impl Writer {
         }
 
         let removed = self.cx.edit_config(ConfigEntity::RemoteStore, move |entries| {
-            entries.retain(|name, _| !ended.contains(name))
+            tiers::remove_restored_logs(entries, &ended);
         });
         if let Err(error) = removed.await {
             debug!(%error, "the end of the restore of logs is not stored yet");
@@ -121,22 +122,24 @@ impl Writer {
     }
 }
 
-fn too_large(partitions: &[Arc<Partition>], max_bytes: u64) -> Option<(usize, String)> {
-    let text = format!(
-        "{} partitions of remote.storage.backup.topics have more than {max_bytes} bytes, the first is {}, so a restore would lack their \
-         later records: raise remote.storage.backup.max.bytes, or lower the topic's segment.bytes so that its next record lets it be compacted",
-        partitions.len(),
-        partitions.first()?.name()
-    );
-    Some((partitions.len(), text))
+fn too_large(partitions: &[Arc<Partition>], max_bytes: u64) -> Option<Problem> {
+    let named = count_with_first(partitions.len(), "partition", partitions.first()?.name());
+    let problem = Message {
+    fact: &format!("remote.storage.backup.topics has {named} with more than {max_bytes} bytes"),
+    consequence: "a restore would lack the later records",
+    repair: "raise remote.storage.backup.max.bytes. Or lower the topic's segment.bytes, so that its next record lets it be compacted",
+}.of(ProblemKind::RemoteBackupIncomplete, partitions.len());
+    Some(problem)
 }
 
-fn behind_backup(partition: &Partition) -> String {
-    format!(
-        "{} has lost records that its backup in the bucket has, and replaces that backup when it is as long again: stop its producers and the \
-         brokers, and run ketcd meta restore URL --replace --take-over, which appends the backup from offset {} on; the backup's \
-         records at offsets that the log has used again do not come back",
-        partition.name(),
+fn behind_backup(partition: &Partition) -> Problem {
+    Message {
+    fact: &format!("{} has lost records that its backup in the bucket has", partition.name()),
+    consequence: "it replaces that backup when it is as long again",
+    repair: &format!(
+            "stop its producers and the brokers, and run `ketcd meta restore URL --replace --take-over`. That appends the backup from \
+             offset {} on. The backup's records at offsets that the log has used again do not come back",
         partition.log().log_end_offset()
-    )
+    ),
+}.of(ProblemKind::RemoteBackupIncomplete, 1)
 }

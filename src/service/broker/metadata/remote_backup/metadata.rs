@@ -8,7 +8,7 @@ use super::Writer;
 use crate::metadata::backup::Backup;
 use crate::metadata::image::ClusterImage;
 use crate::metadata::keys::{ConfigEntity, Position};
-use crate::metadata::tiers::{LOGS_LOST, note_backup};
+use crate::metadata::tiers::{self, note_backup};
 use crate::tier::{Bucket as _, TierResult, backup};
 use crate::types::task;
 
@@ -50,12 +50,11 @@ impl Writer {
         Ok(())
     }
 
-    /// Removes [`LOGS_LOST`] when all partitions have had a leader, so that it does not apply to a later restore of etcd.
+    /// Ends a restore from the bucket when all partitions have had a leader, so that it does not apply to a later restore of etcd.
     async fn end_restore(&self, image: &ClusterImage) {
-        if image.are_logs_lost()
+        if image.is_restored_from_bucket()
             && !image.partitions().any(|(topic, _, state)| image.is_from_backup(topic, state))
-            && let Err(error) =
-                self.cx.edit_config(ConfigEntity::RemoteStore, |store| drop(store.remove(LOGS_LOST))).await
+            && let Err(error) = self.cx.edit_config(ConfigEntity::RemoteStore, tiers::end_restore).await
         {
             debug!(%error, "the end of the restore is not stored yet");
         }

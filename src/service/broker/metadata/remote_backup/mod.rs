@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::broker::context::BrokerContext;
 use crate::broker::context::health::LASTING;
-use crate::client::reports::ProblemKind;
+use crate::client::reports::{Message, ProblemKind};
 use crate::coordinator::group::GroupCoordinator;
 use crate::coordinator::share::ShareCoordinator;
 use crate::metadata::image::ClusterImage;
@@ -147,7 +147,7 @@ impl Writer {
         let now = self.cx.clock.elapsed();
         let problem = jobs.iter().find_map(|(job, state)| {
             let error = &state.failure.as_ref().filter(|failure| now >= failure.since + LASTING)?.error;
-            let what = match job {
+            let consequence = match job {
                 Job::Metadata => "the backup in the bucket lacks the last changes of the metadata",
                 Job::Logs => {
                     "the backup in the bucket lacks the last records of remote.storage.backup.topics"
@@ -155,9 +155,12 @@ impl Writer {
                 Job::Offsets => "the backup in the bucket lacks the last offsets of groups",
                 Job::Pruning => "old backups stay in the bucket",
             };
-            Some((1, format!("{what}: {error}; {}", error.repair())))
+            let fact = &format!("the backup fails: {error}");
+            Some(
+                Message { fact, consequence, repair: error.repair() }.of(ProblemKind::RemoteBackupFailing, 1),
+            )
         });
-        self.cx.health.set_problem(ProblemKind::RemoteBackupFailing, problem);
+        self.cx.health.set(ProblemKind::RemoteBackupFailing, problem);
     }
 
     /// The state of a partition that this broker leads in `epoch`, unless its `folder` has a backup of that.

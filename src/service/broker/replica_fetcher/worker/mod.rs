@@ -171,12 +171,8 @@ impl Worker {
             Ended::Lost(error) => error.to_string(),
             Ended::Silent => format!("{address}: no response"),
         };
-        let text = format!(
-            "the connection to broker {} fails ({cause}): check that broker, the network, and the settings of the \
-             inter-broker listener",
-            self.leader
-        );
-        let failing_for = self.inbox.failures.lock().connection_failed(self.parts.len(), text);
+        let cause = format!("the connection to broker {} fails ({cause})", self.leader);
+        let failing_for = self.inbox.failures.lock().connection_failed(self.parts.len(), cause);
 
         // A TLS handshake needs large packets too. Probes find the other failures of new connections themselves.
         let is_timeout = matches!(

@@ -83,10 +83,10 @@ impl Worker {
         let repair = if is_final {
             "copy its directory to keep the records that the leader lacks, then restart this broker"
         } else {
-            "it is tried again; see also the problems of that broker"
+            "see the problems of that broker. The fetch is tried again"
         };
-        let text = format!("the first is {name} of broker {} ({failure}): {repair}", self.leader);
-        self.inbox.failures.lock().partition_failed(key, text);
+        let cause = format!("{name} of broker {} fails ({failure})", self.leader);
+        self.inbox.failures.lock().partition_failed(key, cause, repair);
         if is_final {
             error!(partition = %name, leader = %self.leader, error = %failure, "replica is stopped");
             part.state = FetchState::Stopped;

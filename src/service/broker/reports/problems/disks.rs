@@ -1,48 +1,55 @@
 //! Problems of log directories and logs that take no records.
 
-use crate::client::reports::{Problem, ProblemKind};
+use crate::client::reports::{Message, Problem, ProblemKind};
 use crate::log::{DirectoryInfo, FailingLog, Hang, LogHealth};
+use crate::types::words::count_with_first;
 
 pub(super) fn of_directories(directories: &[DirectoryInfo]) -> Vec<Problem> {
     directories.iter().filter_map(of_directory).collect()
 }
 
 fn of_directory(directory: &DirectoryInfo) -> Option<Problem> {
-    let (kind, text) = match directory {
-        DirectoryInfo { failed: Some(reason), .. } => (
-            ProblemKind::LogDirectoryFailed,
-            format!("is offline ({reason}): replace or repair the disk, then restart the broker"),
-        ),
-        DirectoryInfo { hang: Some(Hang::Pending(call, time)), .. } => (
-            ProblemKind::LogDirectoryHangs,
-            format!(
-                "does not respond ({call} has not returned for {} s): check its disk or volume, and whether its file system is frozen; \
-                 it comes back by itself",
+    let path = directory.path.display();
+    let problem = match directory {
+        DirectoryInfo { failed: Some(reason), .. } => Message {
+            fact: &format!("log directory {path} is offline ({reason})"),
+            consequence: "its replicas are not served",
+            repair: "replace or repair the disk, then restart the broker",
+        }
+        .of(ProblemKind::LogDirectoryFailed, 1),
+        DirectoryInfo { hang: Some(Hang::Pending(call, time)), .. } => Message {
+            fact: &format!(
+                "log directory {path} does not respond ({call} has not returned for {} s)",
                 time.as_secs()
             ),
-        ),
-        DirectoryInfo { hang: Some(Hang::Probation(left)), .. } => (
-            ProblemKind::LogDirectoryHangs,
-            format!(
-                "did not respond, and comes back when it has responded in time for {} s more: if this repeats, use a faster disk, or raise \
-                 etcd.session.ttl",
+            consequence: "its replicas take no records until it comes back by itself",
+            repair: "check its disk or volume, and whether its file system is frozen",
+        }
+        .of(ProblemKind::LogDirectoryHangs, 1),
+        DirectoryInfo { hang: Some(Hang::Probation(left)), .. } => Message {
+            fact: &format!("log directory {path} did not respond"),
+            consequence: &format!(
+                "it comes back when it has responded in time for {} s more",
                 left.as_secs() + 1
             ),
-        ),
-        DirectoryInfo { unwritable: Some(cause), .. } => (
-            ProblemKind::LogDirectoryNotWritable,
-            format!(
-                "cannot be written ({cause}): give its files back to the broker's user; it comes back by itself"
-            ),
-        ),
-        DirectoryInfo { full: true, .. } => (
-            ProblemKind::LogDirectoryFull,
-            "is full and takes no records: free space, shorten the retention of topics, or add a disk"
-                .to_owned(),
-        ),
+            repair: "if this repeats, use a faster disk, or raise etcd.session.ttl",
+        }
+        .of(ProblemKind::LogDirectoryHangs, 1),
+        DirectoryInfo { unwritable: Some(cause), .. } => Message {
+            fact: &format!("log directory {path} cannot be written ({cause})"),
+            consequence: "it takes no records, and comes back by itself when it can",
+            repair: &format!("give its files back to the broker's user: `chown -R USER {path}`"),
+        }
+        .of(ProblemKind::LogDirectoryNotWritable, 1),
+        DirectoryInfo { full: true, .. } => Message {
+            fact: &format!("log directory {path} is full"),
+            consequence: "it takes no records",
+            repair: "free space, shorten the retention of topics, or add a disk",
+        }
+        .of(ProblemKind::LogDirectoryFull, 1),
         _ => return None,
     };
-    Some(Problem::new(kind, 1, format!("log directory {} {text}", directory.path.display())))
+    Some(problem)
 }
 
 pub(super) fn of_logs(failing: &[FailingLog]) -> impl Iterator<Item = Problem> {
@@ -53,12 +60,15 @@ pub(super) fn of_logs(failing: &[FailingLog]) -> impl Iterator<Item = Problem> {
     kinds.into_iter().filter_map(|(health, kind, what)| {
         let logs: Vec<_> = failing.iter().filter(|log| log.health == health).collect();
         let FailingLog { path, cause, .. } = logs.first()?;
-        let text = format!(
-            "the logs of {} partitions cannot be {what}, the first is {} ({cause}): remove the cause; they are tried again each second",
-            logs.len(),
-            path.display()
-        );
-        Some(Problem::new(kind, logs.len(), text))
+        let named = count_with_first(logs.len(), "log", path.display());
+
+        let problem = Message {
+            fact: &format!("{named} cannot be {what} ({cause})"),
+            consequence: "such a replica takes no records, and is tried again each second",
+            repair: "remove the cause",
+        }
+        .of(kind, logs.len());
+        Some(problem)
     })
 }
 

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use crate::broker::context::health::LASTING;
 use crate::broker::links::linked_brokers;
 use crate::broker::reports::Reports;
-use crate::client::reports::{LinkState, Problem, ProblemKind};
+use crate::client::reports::{LinkState, Message, Problem, ProblemKind};
 use crate::replication::leader::Leader;
+use crate::types::words::{count, count_with_first};
 
 impl Reports {
     pub(super) fn of_replication(&self) -> impl Iterator<Item = Problem> {
@@ -32,27 +33,35 @@ impl Reports {
                 )),
             }
         }
+        if broken.is_empty() {
+            return None;
+        }
 
-        let text = format!(
-            "{}: check firewalls, network policies, proxies and the MTU between them",
-            broken.join("; ")
-        );
-        (!broken.is_empty()).then(|| Problem::new(ProblemKind::BrokersUnreachable, broken.len(), text))
+        let problem = Message {
+            fact: &broken.join("; "),
+            consequence: "replicas on such a link leave the ISR",
+            repair: "check firewalls, network policies, proxies and the MTU between them",
+        }
+        .of(ProblemKind::BrokersUnreachable, broken.len());
+        Some(problem)
     }
 
     fn cut_off_leaders(&self) -> Option<Problem> {
         let stays = |leader: &Leader| leader.is_cut_off() && leader.hand_over().is_none();
         let mut partitions = self.troubled();
         partitions.retain(|partition| partition.with_leader(stays) == Some(true));
+        let led = count_with_first(partitions.len(), "partition", partitions.first()?.name());
 
-        let text = format!(
-            "it leads {} partitions and reaches too few of their replicas, the first is {}: repair its links; or, if the other brokers reach \
-             each other, run `ketcd cluster drain {}`; a drain or a stop gives up the records that only this broker has taken with acks=0 or 1",
-            partitions.len(),
-            partitions.first()?.name(),
-            self.cx.id()
-        );
-        Some(Problem::new(ProblemKind::LeaderCutOff, partitions.len(), text))
+        let problem = Message {
+    fact: &format!("it leads {led} and reaches too few of the replicas"),
+    consequence: "writes with acks=all fail",
+    repair: &format!(
+                "repair its links. If the other brokers reach each other, you can run `ketcd cluster drain {}` instead. A drain or a stop \
+                 gives up the records that only this broker has taken with acks=0 or 1",
+        self.cx.id()
+    ),
+}.of(ProblemKind::LeaderCutOff, partitions.len());
+        Some(problem)
     }
 
     fn slow_followers(&self) -> Option<Problem> {
@@ -60,22 +69,35 @@ impl Reports {
         let image = self.cx.image();
         let slow = linked_brokers(&self.cx, &image).filter(|broker| self.cx.links.to(broker.id).is_slow(now));
         let slow: Vec<_> = slow.map(|broker| format!("broker {} is slow", broker.id)).collect();
+        if slow.is_empty() {
+            return None;
+        }
 
-        let text = format!(
-            "{}: writes with acks=all wait more than a second; check the follower's disk and CPU, and its network to this broker",
-            slow.join(", ")
-        );
-        (!slow.is_empty()).then(|| Problem::new(ProblemKind::FollowersSlow, slow.len(), text))
+        let problem = Message {
+            fact: &slow.join(", "),
+            consequence: "writes with acks=all wait more than a second",
+            repair: "check the follower's disk and CPU, and its network to this broker",
+        }
+        .of(ProblemKind::FollowersSlow, slow.len());
+        Some(problem)
     }
 
     fn not_fetched(&self) -> Option<Problem> {
         let failures = self.replicas.fetchers.failures(LASTING);
-        let count = failures.iter().map(|failure| failure.partitions).sum();
-        let text = format!(
-            "{count} replicas of this broker cannot fetch from their leaders; {}",
-            failures.first()?.text
-        );
-        Some(Problem::new(ProblemKind::ReplicasNotFetched, count, text))
+        let first = failures.first()?;
+        let replicas = failures.iter().map(|failure| failure.partitions).sum();
+
+        let problem = Message {
+            fact: &format!(
+                "{} of this broker cannot fetch from the leader: {}",
+                count(replicas, "replica"),
+                first.cause
+            ),
+            consequence: "such a replica falls behind, and leaves the ISR",
+            repair: first.repair,
+        }
+        .of(ProblemKind::ReplicasNotFetched, replicas);
+        Some(problem)
     }
 
     fn stalled_followers(&self) -> Option<Problem> {
@@ -83,15 +105,19 @@ impl Reports {
         let waiting = troubled.iter().map(|partition| (partition.name(), partition.waits_for(LASTING)));
         let waiting: Vec<_> = waiting.filter(|(_, followers)| !followers.is_empty()).collect();
         let (first, _) = waiting.first()?;
+
         let followers: BTreeSet<_> = waiting.iter().flat_map(|(_, followers)| followers).collect();
-        let followers: Vec<_> = followers.iter().map(ToString::to_string).collect();
-        let text = format!(
-            "writes with acks=all to {} partitions have waited for more than {} s for the brokers {}, the first is {first}: check their \
-             problems, and their network to this broker; they leave the in-sync replicas after replica.lag.time.max.ms",
-            waiting.len(),
-            LASTING.as_secs(),
-            followers.join(", ")
-        );
-        Some(Problem::new(ProblemKind::FollowersStalled, waiting.len(), text))
+        let followers: Vec<_> = followers.iter().map(|id| format!("broker {id}")).collect();
+        let problem = Message {
+    fact: &format!(
+        "writes with acks=all to {} have waited for more than {} s for {}",
+        count_with_first(waiting.len(), "partition", first),
+        LASTING.as_secs(),
+        followers.join(" and ")
+    ),
+    consequence: "they wait until the follower fetches, or leaves the ISR after replica.lag.time.max.ms",
+    repair: "check the follower's problems, and its network to this broker",
+}.of(ProblemKind::FollowersStalled, waiting.len());
+        Some(problem)
     }
 }

@@ -17,7 +17,7 @@ use crate::coordinator::share::STATE_TOPIC;
 use crate::metadata::backup::Backup;
 use crate::metadata::image::{ClusterImage, ConfigEntity, PartitionImage, TopicImage};
 use crate::metadata::keys::{ConfigValue, Key};
-use crate::metadata::tiers::{RESTORED_LOG, restored_log_entry};
+use crate::metadata::tiers;
 use crate::tier::log_backup::LogBackup;
 use crate::tier::{self, Bucket as _, Store, TierResult, backup};
 use crate::types::TopicId;
@@ -102,23 +102,23 @@ impl Contents {
     /// Notes in the metadata which partitions have a backup of their log.
     async fn add_logs(&mut self, store: &Store) -> TierResult {
         let image = &self.image;
-        let mut entries = image
-            .config(&ConfigEntity::RemoteStore)
-            .map(|entries| BTreeMap::clone(entries))
-            .unwrap_or_default();
-        entries.retain(|name, _| !name.starts_with(RESTORED_LOG));
-
+        let mut ends = BTreeMap::new();
         let folders = store.folders(&backup::logs_folder(&image.cluster_id)).await?;
         let topics = folders.iter().filter_map(|folder| image.topic_by_id(topic_of(folder)?));
         for topic in topics.filter(|topic| !image.is_tiered(topic) && !is_internal(topic.name.as_str())) {
             for (index, _) in (0..).zip(&topic.partitions) {
                 let folder = backup::log_folder(&image.cluster_id, topic.id, index);
                 let Some(log) = LogBackup::newest(store, &folder, &mut self.damaged).await? else { continue };
-                entries.insert(restored_log_entry(topic.id, index), log.end().to_string());
+                ends.insert((topic.id, index), log.end());
                 self.logs.insert((topic.id, index), log.end().get());
             }
         }
 
+        let mut entries = image
+            .config(&ConfigEntity::RemoteStore)
+            .map(|entries| BTreeMap::clone(entries))
+            .unwrap_or_default();
+        tiers::set_restored_logs(&mut entries, &ends);
         self.backup.put(&Key::Config(ConfigEntity::RemoteStore), ConfigValue { entries });
         Ok(())
     }

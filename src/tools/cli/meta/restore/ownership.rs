@@ -4,7 +4,7 @@ use crate::cli::prelude::*;
 use crate::metadata::backup::Backup;
 use crate::metadata::image::{ClusterImage, ConfigEntity};
 use crate::metadata::keys::{ConfigValue, Key};
-use crate::metadata::tiers::{LOGS_LOST, READ_ONLY, RESTORED_LOG, STORE_ID};
+use crate::metadata::tiers::StoreState;
 
 /// What a restore does about the bucket.
 #[derive(Debug, clap::Args)]
@@ -51,22 +51,16 @@ impl OwnershipArgs {
         // The id changes with a take-over, which begins a generation.
         states.sort_by_key(|image| image.restore_generation);
         let id = in_bucket.or_else(|| states.iter().rev().find_map(|image| image.store_id()));
-        let is_read_only = self.rehearse || states.iter().any(|image| image.is_store_read_only());
-        let entries = [
-            (STORE_ID, id),
-            (READ_ONLY, is_read_only.then_some("true")),
-            (LOGS_LOST, in_bucket.map(|_| "true")),
-        ];
-        let entries =
-            entries.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned())));
-        let mut value = ConfigValue { entries: entries.collect() };
-        if let Some(earlier) = restored.config(&ConfigEntity::RemoteStore) {
-            value.entries.extend(
-                earlier.as_ref().clone().into_iter().filter(|(name, _)| name.starts_with(RESTORED_LOG)),
-            );
-        }
-        if !value.entries.is_empty() {
-            backup.put(&Key::Config(ConfigEntity::RemoteStore), value);
+
+        let store = StoreState {
+            id: id.map(str::to_owned),
+            is_read_only: self.rehearse || states.iter().any(|image| image.is_store_read_only()),
+            is_restored_from_bucket: in_bucket.is_some(),
+            last_backup: None,
+            restored_logs: restored.tiers.store.restored_logs.clone(),
+        };
+        if store != StoreState::default() {
+            backup.put(&Key::Config(ConfigEntity::RemoteStore), ConfigValue { entries: store.encode() });
         }
     }
 }

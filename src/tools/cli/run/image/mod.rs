@@ -20,7 +20,7 @@ use super::{BrokerArgs, WebUi, load, run};
 use crate::cli::config::refuse;
 use crate::cli::prelude::*;
 use crate::cli::signals::StopSignals;
-use crate::client::reports::WarningKind;
+use crate::client::reports::ProblemKind;
 use crate::config::problem::Severity;
 use crate::config::{self, Config, ConfigErrors, Entry, LoadOptions, Settings};
 use crate::embedded_etcd;
@@ -169,7 +169,7 @@ async fn serve(
 
     let ready = |node: &Node| {
         if let Plan::Single { warning: Some(warning) } = plan {
-            node.broker().cx.health.set_warning(WarningKind::SeparateCluster, Some((1, warning.clone())));
+            node.broker().cx.health.set(ProblemKind::SeparateCluster, Some(warning.clone()));
         }
         args.announce(node);
     };

@@ -2,6 +2,7 @@
 
 use super::quorum::{Address, Quorum, Voter};
 use crate::admin::{Error, ErrorKind, Outcome};
+use crate::client::reports::{Message, Problem, ProblemKind};
 use crate::config::{Settings, protocol_of_listener};
 
 const OWN_ETCD: &str = "give the brokers an etcd in KETCD_ETCD_ENDPOINTS, as deploy/compose.yaml does";
@@ -13,7 +14,7 @@ pub enum Plan {
     /// A broker with the etcd that its settings name.
     AsConfigured,
     /// A broker with the embedded store. It has a warning if its settings describe a larger cluster.
-    Single { warning: Option<String> },
+    Single { warning: Option<Problem> },
     /// A member of the voters' etcd, a broker that uses that etcd, or both.
     Cluster { quorum: Quorum, member: Option<MemberPlan>, has_broker: bool },
 }
@@ -25,12 +26,14 @@ pub struct MemberPlan {
 }
 
 impl Plan {
-    fn separate(why: &str) -> Self {
-        Self::Single {
-            warning: Some(format!(
-                "this broker is a cluster of its own, and shares no topics with others: {why}"
-            )),
+    fn separate(cause: &str, repair: &str) -> Self {
+        let warning = Message {
+            fact: &format!("this broker is a cluster of its own: {cause}"),
+            consequence: "it shares no topics with others",
+            repair,
         }
+        .of(ProblemKind::SeparateCluster, 1);
+        Self::Single { warning: Some(warning) }
     }
 
     pub const fn has_broker(&self) -> bool {
@@ -105,9 +108,10 @@ impl Container {
         let wants_replicas =
             factors.iter().any(|key| self.settings.is_set_by_user(key) && self.settings.integer(key) > 1);
         if self.uses_zookeeper && (self.id() > Some(1) || wants_replicas) {
-            return Plan::separate(&format!(
-                "ZooKeeper is not used; for several brokers, name them in {VOTERS}, or {OWN_ETCD}"
-            ));
+            return Plan::separate(
+                "ZooKeeper is not used",
+                &format!("for several brokers, name them in {VOTERS}, or {OWN_ETCD}"),
+            );
         }
         Plan::Single { warning: None }
     }
@@ -116,9 +120,10 @@ impl Container {
         let names_another =
             Voter::parse(voter).is_ok_and(|voter| !self.is(&voter) && !voter.address.is_local());
         if names_another && self.id() > Some(1) {
-            return Plan::separate(&format!(
-                "it does not join the voter {voter}; name all controllers in {VOTERS}"
-            ));
+            return Plan::separate(
+                &format!("it does not join the voter {voter}"),
+                &format!("name all controllers in {VOTERS}"),
+            );
         }
         Plan::Single { warning: None }
     }

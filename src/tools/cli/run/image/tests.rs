@@ -26,7 +26,7 @@ fn runs(container: &Container) -> String {
     match container.plan() {
         Ok(Plan::AsConfigured) => "as configured".to_owned(),
         Ok(Plan::Single { warning }) => {
-            warning.map_or_else(|| "single".to_owned(), |text| format!("warning: {text}"))
+            warning.map_or_else(|| "single".to_owned(), |warning| format!("warning: {}", warning.text))
         }
         Ok(Plan::Cluster { member: Some(member), has_broker, .. }) => {
             format!(

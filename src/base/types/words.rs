@@ -22,6 +22,12 @@ pub fn count(number: usize, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
+/// `1 partition (orders-0)`, `3 partitions (the first is orders-0)`.
+pub fn count_with_first(number: usize, noun: &str, first: impl Display) -> String {
+    let which = if number == 1 { "" } else { "the first is " };
+    format!("{} ({which}{first})", count(number, noun))
+}
+
 /// Comma-separated items.
 pub fn list<T: Display>(items: impl IntoIterator<Item = T>) -> String {
     items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(",")
@@ -35,6 +41,8 @@ mod tests {
     fn counts_have_plurals_and_sizes_have_units() {
         assert_eq!(count(1, "broker"), "1 broker");
         assert_eq!(count(0, "topic"), "0 topics");
+        assert_eq!(count_with_first(1, "log", "a-0"), "1 log (a-0)");
+        assert_eq!(count_with_first(2, "log", "a-0"), "2 logs (the first is a-0)");
         assert_eq!(bytes(1_258_291), "1.2 MiB");
         assert_eq!(list([1, 2]), "1,2");
     }

@@ -1,54 +1,71 @@
-//! The names and types of ketcd's reports: read-only entries of DescribeConfigs whose values are JSON. `ARCHITECTURE.md` says how they may change.
-//!
-//! All but the last two are entries of a broker, and all but the first one are returned only if they are requested by name.
+//! The kinds of problems that a broker reports, and the form of their messages.
 
-use std::collections::BTreeSet;
+use std::fmt;
 
-use serde::{Deserialize, Serialize};
+use serde::{Serialize, Serializer};
 
-use crate::types::{
-    BrokerEpoch, BrokerId, LeaderEpoch, Millis, Offset, RestoreId, TopicId, TopicName, enumeration,
-};
+use crate::types::enumeration;
 
-/// An array of the broker's problems, each with `kind`, `count` and `text`.
-pub const PROBLEMS_ENTRY: &str = "ketcd.problems";
-/// An array of its warnings, in the same form.
-pub const WARNINGS_ENTRY: &str = "ketcd.warnings";
-/// Its version and its recent traffic.
-pub const STATUS_ENTRY: &str = "ketcd.status";
-/// The nodes of all registered brokers that have one, by their ids. Earlier versions lack this entry.
-pub const NODES_ENTRY: &str = "ketcd.nodes";
-/// An array of its stray logs.
-pub const STRAYS_ENTRY: &str = "ketcd.strays";
-/// An array of the deleted topics that can be undeleted.
-pub const DELETED_TOPICS_ENTRY: &str = "ketcd.deleted.topics";
-/// What a rebalance would move.
-pub const PREVIEW_ENTRY: &str = "ketcd.rebalance.plan";
-/// An array with one report of its logs after a restore of etcd, or with `null` while it cannot give one. Earlier versions lack this entry.
-pub const RESTORED_LOGS_ENTRY: &str = "ketcd.restored.report";
-/// What earlier versions use instead: an array with the log of each replica whose record comes from a backup.
-pub const RESTORED_REPLICAS_ENTRY: &str = "ketcd.restored";
-/// Followed by a [`LinkProbe`], the entry with a [`LinkReport`]. Earlier versions lack this entry.
-pub const LINK_ENTRY: &str = "ketcd.link.";
-/// Followed by an array of topic ids with partition indexes, the entry with a [`RestoredLog`] for each of them that can be compared now.
-/// Earlier versions lack this entry.
-pub const LOGS_ENTRY: &str = "ketcd.logs.";
-/// Followed by the name of a partition, the entry with an array of its [`RemovalReport`]s. Earlier versions lack this entry.
-pub const REMOVALS_ENTRY: &str = "ketcd.removals.";
-/// The entry of a topic with an array of the tiers of the partitions that the broker leads. Earlier versions lack this entry.
-pub const TIERS_ENTRY: &str = "ketcd.tiers";
-/// A tagged field of a partition in DeleteRecords, with a range of offsets in JSON: only its unreadable records are deleted. The offset
-/// of such a request is [`UNREADABLE_OFFSET`].
-pub const UNREADABLE_TAG: i32 = 10_000;
-/// Brokers that do not know [`UNREADABLE_TAG`] refuse this offset.
-pub const UNREADABLE_OFFSET: i64 = -2;
-/// Followed by a partition index, the entry of a topic that says why the partition has its leader.
-pub const WHY_ENTRY: &str = "ketcd.why.";
+/// A problem of this broker.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Problem {
+    pub kind: ProblemKind,
+    /// How many directories, partitions or records are affected; 1 if there is nothing to count.
+    pub count: u64,
+    /// Usually a [`Message`].
+    pub text: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Severity {
+    /// The cluster is not healthy.
+    Failure,
+    /// A risk that is not yet a failure.
+    Warning,
+}
+
+impl Severity {
+    pub fn kinds(self) -> impl Iterator<Item = ProblemKind> {
+        ProblemKind::ALL.into_iter().filter(move |kind| kind.severity() == self)
+    }
+}
+
+/// What health says about a problem. Each part becomes a sentence, and begins with a word or a `command`, not with the name of a setting.
+#[derive(Debug, Clone, Copy)]
+pub struct Message<'a> {
+    /// What is wrong. It follows the broker's id, so it keeps its small first letter.
+    pub fact: &'a str,
+    /// What that means for clients or for their records.
+    pub consequence: &'a str,
+    /// What an operator does, with the command if there is one.
+    pub repair: &'a str,
+}
+
+impl Message<'_> {
+    pub fn of(self, kind: ProblemKind, count: usize) -> Problem {
+        Problem { kind, count: count as u64, text: self.to_string() }
+    }
+}
+
+impl fmt::Display for Message<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}. {}. {}.", self.fact, capitalized(self.consequence), capitalized(self.repair))
+    }
+}
+
+/// etcd's name is written with a small letter also at the beginning of a sentence.
+fn capitalized(sentence: &str) -> String {
+    let mut sentence = sentence.to_owned();
+    if !sentence.starts_with("etcd")
+        && let Some(first) = sentence.get_mut(..1)
+    {
+        first.make_ascii_uppercase();
+    }
+    sentence
+}
 
 enumeration! {
-    /// A kind of problem. Its name is stable, because alerts use it. The comments of the variants are the table in `docs/health.md`.
-    #[derive(Serialize)]
-    #[serde(rename_all = "snake_case")]
+    /// A kind of problem. Its name is stable, because alerts use it. The comments of the variants are the tables in `docs/health.md`.
     pub enum ProblemKind {
         /// Log directories are offline after an I/O error, or could not be opened.
         ///
@@ -223,31 +240,6 @@ enumeration! {
         ///
         /// Repair: [Find the cause](tiered-storage.md#the-store-fails).
         RemoteBackupFailing => "remote_backup_failing",
-    }
-}
-
-/// A problem of this broker.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Problem {
-    /// What kind of problem.
-    pub kind: ProblemKind,
-    /// How many directories, partitions or records are affected; 1 if there is nothing to count.
-    pub count: u64,
-    /// One sentence: what is wrong, and what an operator should do.
-    pub text: String,
-}
-
-impl Problem {
-    pub fn new(kind: ProblemKind, count: usize, text: String) -> Self {
-        Self { kind, count: count as u64, text }
-    }
-}
-
-enumeration! {
-    /// A kind of warning. Its name is stable, because alerts use it. The comments of the variants are the table in `docs/health.md`.
-    #[derive(Serialize)]
-    #[serde(rename_all = "snake_case")]
-    pub enum WarningKind {
         /// Replicas of a partition share a rack although another rack has none. Only the controller reports it.
         ///
         /// Repair: Run `ketcd cluster rebalance`.
@@ -315,265 +307,52 @@ enumeration! {
         /// A TLS handshake of this broker with itself fails on the listener between brokers, but no other broker is known to suffer.
         ///
         /// Repair: [Correct the certificate or the trust store](security.md#renewal-and-expiry) before another broker joins.
-        InterBrokerTls => "inter_broker_tls",
+        InterBrokerTlsRisk => "inter_broker_tls",
     }
 }
 
-/// A warning of this broker.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Warning {
-    pub kind: WarningKind,
-    /// How many partitions are affected; 1 if there is nothing to count.
-    pub count: usize,
-    /// One sentence: what may happen, and what an operator can do.
-    pub text: String,
+impl ProblemKind {
+    pub const fn severity(self) -> Severity {
+        match self {
+            Self::ReplicasShareRack
+            | Self::ReplicasShareNode
+            | Self::RecordsSetAside
+            | Self::SeparateCluster
+            | Self::ClockDiffers
+            | Self::EtcdCompactionRefused
+            | Self::EtcdStatusRefused
+            | Self::TokenKeysNotRead
+            | Self::CertificateExpires
+            | Self::CertificateNotReloaded
+            | Self::PasswordsNotReloaded
+            | Self::RemoteStorageSetup
+            | Self::RemoteBackupIncomplete
+            | Self::RemoteCopyBehind
+            | Self::RemotePiecesMany
+            | Self::RemoteStorageReadOnly
+            | Self::InterBrokerTlsRisk => Severity::Warning,
+            _ => Severity::Failure,
+        }
+    }
 }
 
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Status {
-    pub version: String,
-    /// The oldest first.
-    pub traffic: Vec<Sample>,
+impl Serialize for ProblemKind {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.name())
+    }
 }
 
-/// What producers wrote and consumers read per second, in the interval that ends at `at_ms`.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
-pub struct Sample {
-    pub at_ms: Millis,
-    pub records_in: f64,
-    pub bytes_in: f64,
-    pub records_out: f64,
-    pub bytes_out: f64,
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-/// How well the link between two brokers works, the best first.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum LinkState {
-    #[default]
-    Up,
-    /// It works again, but not yet for long enough to rely on it.
-    Recovering,
-    Broken,
-}
-
-/// A broker's test of its link to another one.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LinkProbe {
-    pub from: BrokerId,
-    /// The receiver should test the link too: a firewall may block only the connections that it opens.
-    pub asks_for_probe: bool,
-    /// A registration that the sender has given up, and may be unable to end in etcd.
-    pub ended_session: Option<BrokerEpoch>,
-    /// The response repeats the name of the entry, so this makes the packets of both directions large.
-    pub padding: String,
-}
-
-/// The response to a [`LinkProbe`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LinkReport {
-    /// What the receiver's own probes and fetches show of the link.
-    pub state: LinkState,
-    /// The etcd revision of its metadata.
-    pub revision: i64,
-    /// Whether the sender of the probe is registered at that revision.
-    pub is_sender_registered: bool,
-    /// Whether its own session and its link to etcd are in order.
-    pub has_etcd: bool,
-    /// Its wall clock.
-    #[serde(default)]
-    pub now_ms: Option<Millis>,
-}
-
-/// The two tiers of a partition, as of its leader's last round.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TierReport {
-    pub partition: i32,
-    pub local_start: Offset,
-    /// The size of the leader's log.
-    pub local_size_bytes: u64,
-    /// `None` while the manifest is unknown.
-    pub remote: Option<RemoteExtent>,
-    pub uncopied_bytes: u64,
-    /// The timestamp of the first record that is not copied.
-    pub oldest_uncopied_ms: Option<Millis>,
-    /// How long that record has waited on the leader, whatever its timestamp is.
-    #[serde(default)]
-    pub copy_lag_ms: Millis,
-}
-
-/// What a partition has in the bucket.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RemoteExtent {
-    pub start: Offset,
-    pub end: Offset,
-    pub size_bytes: u64,
-    pub pieces: usize,
-}
-
-/// A stray log, as brokers report it to each other and to the command line.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StrayLog {
-    /// The topic's name when the log was written; `None` if the directory's name does not contain it.
-    pub topic: Option<TopicName>,
-    /// The topic's id; `None` if `partition.metadata` is missing or damaged: such a log cannot be adopted.
-    pub topic_id: Option<TopicId>,
-    pub partition: i32,
-    pub directory: String,
-    /// Total size of its files.
-    pub size_bytes: u64,
-    /// The newest leader epoch in it; -1 if there is none.
-    pub leader_epoch: LeaderEpoch,
-    /// The offset after its last record.
-    pub end_offset: Offset,
-    /// The broker opened the log when the topic still existed. It cannot be renamed before a restart.
-    pub is_open: bool,
-    /// Its topic was deleted, and can be undeleted.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_of_deleted_topic: bool,
-    /// When its records were set aside because the winner of an election lacked them. Only such a stray expires.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub set_aside_ms: Option<Millis>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DeletedTopic {
-    pub name: TopicName,
-    pub id: TopicId,
-    pub partitions: usize,
-    pub deleted_ms: Millis,
-    pub until_ms: Millis,
-    /// `None`: the broker that lists the topic runs an earlier version.
-    #[serde(default)]
-    pub logs: Option<KeptLogs>,
-}
-
-/// Where the records of a deleted topic are.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeptLogs {
-    /// Brokers that may have records which no other running broker has.
-    pub needed: Vec<BrokerId>,
-    /// Those of them that are offline or unregistered, or have a directory that is offline.
-    pub missing: Vec<BrokerId>,
-    /// All brokers that were in sync for a partition may have lost data since.
-    pub may_be_incomplete: bool,
-}
-
-/// The moves that a rebalance would make, or still has to make.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RebalancePreview {
-    /// A rebalance was requested and is not finished.
-    pub asked: bool,
-    /// Partitions with a reassignment in progress.
-    pub moving: usize,
-    /// Partitions that get other replicas.
-    pub partitions: usize,
-    /// Replicas that must be copied.
-    pub copies: usize,
-    /// Partitions that only get another preferred leader.
-    pub leaders: usize,
-    /// Some of the partitions that get other replicas.
-    pub moves: Vec<PlannedMove>,
-}
-
-/// A partition and its replicas.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PlannedMove {
-    pub topic: String,
-    /// The partition's index.
-    pub partition: i32,
-    /// The current replicas.
-    pub from: Vec<i32>,
-    /// The planned replicas.
-    pub to: Vec<i32>,
-}
-
-/// A broker's logs of the partitions that wait for an election by logs, and of the partitions that etcd lacks.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct RestoredLogs {
-    /// The restore that it is about.
-    pub restore: RestoreId,
-    pub logs: Vec<RestoredLog>,
-    /// Partitions whose logs may still grow, or cannot be read.
-    pub unknown: BTreeSet<(TopicId, i32)>,
-    /// The broker has no other log of such a partition. False if one of its log directories cannot be read.
-    pub is_complete: bool,
-}
-
-/// A log that may decide an election.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct RestoredLog {
-    pub topic_id: TopicId,
-    pub partition: i32,
-    pub leader_epoch: LeaderEpoch,
-    pub end_offset: Offset,
-    pub may_lead: bool,
-}
-
-/// A partition, as `-o json` prints it.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct PartitionReport {
-    pub topic: String,
-    pub topic_id: String,
-    pub partition: i32,
-    pub leader: Option<i32>,
-    /// Whether the leader's registration is still the one that was elected.
-    pub led: bool,
-    pub leader_epoch: i32,
-    /// Revision of the record in etcd; 0 if the partition has not changed since its topic was created.
-    pub partition_epoch: i64,
-    /// Why the record was last changed.
-    pub why: String,
-    pub adding: Vec<i32>,
-    pub removing: Vec<i32>,
-    pub last_known_leader: Option<i32>,
-    pub recovering: bool,
-    pub replicas: Vec<ReplicaReport>,
-    pub audit: Vec<AuditEntry>,
-    /// The leader epoch of the last election whose winner may have lacked acknowledged records.
-    #[serde(default)]
-    pub unclean_epoch: Option<i32>,
-    /// The newest first. Only brokers know them.
-    #[serde(default)]
-    pub removals: Vec<RemovalReport>,
-}
-
-/// The last removal of a partition's records on one broker for one reason.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct RemovalReport {
-    pub at: String,
-    pub broker: i32,
-    /// As in the metric `ketcd_log_removals_total`.
-    pub reason: String,
-    pub evidence: String,
-    pub start_offset: i64,
-    /// `None`: the end of the log, which is unknown.
-    pub end_offset: Option<i64>,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-pub struct ReplicaReport {
-    pub broker: i32,
-    /// `alive`, `draining`, `stopping` or `away`.
-    pub state: String,
-    /// `isr`, `elr` or nothing.
-    pub member: Option<String>,
-    /// `counts` if the data is intact and the broker is registered, `unknown` while the broker is offline, `refuted` if it may have lost
-    /// data since.
-    pub standing: Option<String>,
-    pub leader: bool,
-    pub preferred: bool,
-    /// The broker epoch that was in sync.
-    pub entry_epoch: Option<i64>,
-    /// The current broker epoch.
-    pub broker_epoch: Option<i64>,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-pub struct AuditEntry {
-    pub at: String,
-    pub broker: i32,
-    pub who: String,
-    pub what: String,
-    pub revision: i64,
+    #[test]
+    fn problem_is_serialized_as_kind_count_and_three_sentences() {
+        let message = Message { fact: "/a is full", consequence: "etcd waits", repair: "free space" };
+        let json = serde_json::to_string(&message.of(ProblemKind::LogDirectoryFull, 2)).unwrap();
+        assert_eq!(
+            json,
+            r#"{"kind":"log_directory_full","count":2,"text":"/a is full. etcd waits. Free space."}"#
+        );
+    }
 }

@@ -1,0 +1,234 @@
+//! Problems of etcd, of this broker's session in it, and of the metadata that it holds.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::broker::election::after_restore::is_newer_than_etcd;
+use crate::broker::reports::Reports;
+use crate::client::reports::{Message, Problem, ProblemKind};
+use crate::metadata::keys::Key;
+use crate::metadata::{EtcdDatabase, SessionState};
+use crate::types::words::{count, count_with_first};
+
+impl Reports {
+    pub(super) fn of_etcd(&self) -> impl Iterator<Item = Problem> {
+        let database = self.cx.metadata.etcd_database();
+        let problems = [
+            of_session(&self.cx.metadata.session(), &database),
+            full_database(&database),
+            weak_members(&database.weak_members),
+            database.is_corrupt.then(corrupt_member),
+            rolled_back(self.rolled_back_replicas()),
+            self.restore.held_values(),
+            self.cx.broker_config().etcd.accept_rollback.then(accepted_rollback),
+            unreadable_values(&self.cx.image().unreadable),
+        ];
+        problems.into_iter().flatten()
+    }
+
+    /// Number of replicas on this broker that have newer leader epochs than etcd, and wait until an operator accepts that.
+    pub fn rolled_back_replicas(&self) -> usize {
+        let image = self.cx.image();
+        self.troubled().iter().filter(|partition| is_newer_than_etcd(&image, partition)).count()
+    }
+}
+
+fn of_session(session: &SessionState, database: &EtcdDatabase) -> Option<Problem> {
+    match session.outage {
+        Some(outage) => Some(unreachable(session, outage)),
+        None if session.fenced => Some(fenced(session, database)),
+        None => None,
+    }
+}
+
+fn unreachable(session: &SessionState, outage: Duration) -> Problem {
+    let why = session.why.as_deref().unwrap_or("no response");
+    let mut fact = format!("etcd is unreachable for {} s ({why})", outage.as_secs());
+    let mut consequence = "produce and fetch go on. Changes and failovers wait until etcd is back";
+    if session.fenced {
+        fact += ", longer than this broker's session";
+        consequence = "brokers that reach etcd take over. If none does, produce with acks=all and fetch go on, and acks=0 and 1 follow \
+                       etcd.outage.acks1. Changes and failovers wait until etcd is back";
+    }
+
+    let repair = "check etcd and this broker's link to it: `etcdctl endpoint status --cluster`";
+    Message { fact: &fact, consequence, repair }.of(ProblemKind::EtcdUnreachable, 1)
+}
+
+fn fenced(session: &SessionState, database: &EtcdDatabase) -> Problem {
+    let repair = match &session.why {
+        Some(why) => format!("it cannot register: {why}"),
+        None if database.is_full => "it cannot register while etcd is full".to_owned(),
+        None => "it registers again by itself".to_owned(),
+    };
+    Message {
+        fact: "this broker's session in etcd has ended",
+        consequence: "other brokers may take over its partitions",
+        repair: &repair,
+    }
+    .of(ProblemKind::Fenced, 1)
+}
+
+fn full_database(database: &EtcdDatabase) -> Option<Problem> {
+    let size = database.size_bytes;
+    let repair = format!(
+        "raise --quota-backend-bytes, or run `etcdctl compact {} --physical` and, for each member, `etcdctl defrag`. Take the leader \
+         last, after `etcdctl move-leader`",
+        database.revision
+    );
+
+    if database.is_full {
+        let problem = Message {
+            fact: &format!("etcd's database is full ({size} bytes)"),
+            consequence: "it takes no changes",
+            repair: &format!("{repair}. Then run `etcdctl alarm disarm`"),
+        }
+        .of(ProblemKind::EtcdFull, 1);
+        Some(problem)
+    } else if database.is_nearly_full() {
+        let quota = database.quota_bytes.unwrap_or_default();
+        let problem = Message {
+            fact: &format!("etcd's database has {size} of at most {quota} bytes"),
+            consequence: "when it is full, it takes no changes",
+            repair: &repair,
+        }
+        .of(ProblemKind::EtcdNearlyFull, 1);
+        Some(problem)
+    } else {
+        None
+    }
+}
+
+fn weak_members(members: &[String]) -> Option<Problem> {
+    if members.is_empty() {
+        return None;
+    }
+
+    let problem = Message {
+        fact: &members.join("; "),
+        consequence: "etcd has fewer members to lose",
+        repair: "start or replace the member (docs/failures.md). `etcdctl endpoint status --cluster` shows all",
+    }
+    .of(ProblemKind::EtcdMembers, members.len());
+    Some(problem)
+}
+
+fn corrupt_member() -> Problem {
+    Message {
+        fact: "etcd has raised its CORRUPT alarm",
+        consequence: "it takes no changes",
+        repair: "replace the member that `etcdctl alarm list` names. Then run `etcdctl alarm disarm`",
+    }
+    .of(ProblemKind::EtcdCorrupt, 1)
+}
+
+fn rolled_back(replicas: usize) -> Option<Problem> {
+    if replicas == 0 {
+        return None;
+    }
+
+    let problem = Message {
+        fact: &format!(
+            "this broker has {} with newer leader epochs than etcd, which was restored from a backup",
+            count(replicas, "replica")
+        ),
+        consequence: "such a replica is not served",
+        repair: "`ketcd meta restore` brings the newer metadata back, or accepts the older, as etcd.accept.rollback=true does",
+    }
+    .of(ProblemKind::EtcdRolledBack, replicas);
+    Some(problem)
+}
+
+fn accepted_rollback() -> Problem {
+    Message {
+        fact: "etcd.accept.rollback is set",
+        consequence: "this broker would also follow an empty etcd",
+        repair: "when all brokers have started with it, remove it and restart them",
+    }
+    .of(ProblemKind::RollbackAccepted, 1)
+}
+
+fn unreadable_values(keys: &BTreeSet<Key>) -> Option<Problem> {
+    let values = count_with_first(keys.len(), "value", keys.first()?);
+    let problem = Message {
+        fact: &format!("{values} in etcd cannot be read"),
+        consequence: "the broker cannot follow changes of such a key",
+        repair: "correct the value. This broker's log has the reason",
+    }
+    .of(ProblemKind::EtcdUnreadable, keys.len());
+    Some(problem)
+}
+
+/// Warnings about calls that this broker's etcd user may not make.
+pub(super) fn refusals(database: &EtcdDatabase) -> impl Iterator<Item = Problem> {
+    const GRANT: &str = "give its user the role root: `etcdctl user grant-role USER root`";
+
+    let compaction = database.compaction_refusal.as_ref().map(|why| {
+        Message {
+            fact: &format!(
+                "etcd.dedicated is set, but etcd does not let the broker compact its history ({why})"
+            ),
+            consequence: "the history grows until etcd takes no changes",
+            repair: &format!(
+                "{GRANT}. Or start etcd with --auto-compaction-retention=1h, and remove etcd.dedicated"
+            ),
+        }
+        .of(ProblemKind::EtcdCompactionRefused, 1)
+    });
+    let status = database.status_refusal.as_ref().map(|why| {
+        Message {
+            fact: &format!("etcd does not show the broker its status ({why})"),
+            consequence: "a restore of etcd from its snapshot may go unnoticed. No warning shows a database that is nearly full, or a \
+                          member that is behind",
+            repair: &format!("{GRANT}. Or upgrade etcd to 3.7"),
+        }
+        .of(ProblemKind::EtcdStatusRefused, 1)
+    });
+    compaction.into_iter().chain(status)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::{BrokerEpoch, BrokerId};
+
+    fn session(outage: Option<u64>, fenced: bool) -> SessionState {
+        SessionState {
+            broker_id: BrokerId(1),
+            broker_epoch: BrokerEpoch(7),
+            lease: 1,
+            reachable: outage.is_none(),
+            outage: outage.map(Duration::from_secs),
+            why: outage.map(|_| "connection refused".to_owned()),
+            fenced,
+            remaining: Duration::ZERO,
+            controller: None,
+        }
+    }
+
+    #[test]
+    fn etcd_outage_is_one_problem_before_and_after_session_ends() {
+        let kind = |outage, fenced| {
+            of_session(&session(outage, fenced), &EtcdDatabase::default()).map(|problem| problem.kind)
+        };
+        assert_eq!(kind(None, false), None);
+        assert_eq!(kind(Some(1), false), Some(ProblemKind::EtcdUnreachable));
+        assert_eq!(kind(Some(30), true), Some(ProblemKind::EtcdUnreachable));
+        assert_eq!(kind(None, true), Some(ProblemKind::Fenced));
+    }
+
+    #[test]
+    fn each_refusal_of_etcd_is_a_warning_with_its_reason() {
+        assert_eq!(refusals(&EtcdDatabase::default()).count(), 0);
+
+        let why = Some("permission denied".to_owned());
+        let database =
+            EtcdDatabase { compaction_refusal: why.clone(), status_refusal: why, ..EtcdDatabase::default() };
+        let warnings: Vec<_> = refusals(&database).collect();
+        assert_eq!(
+            [warnings[0].kind, warnings[1].kind],
+            [ProblemKind::EtcdCompactionRefused, ProblemKind::EtcdStatusRefused]
+        );
+        assert!(warnings.iter().all(|warning| warning.text.contains("(permission denied)")), "{warnings:?}");
+    }
+}
