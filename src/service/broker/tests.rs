@@ -67,7 +67,7 @@ impl IdleBroker {
     /// Reads as a consumer that knows the leader epoch `epoch`.
     fn consume(&self, partition: &Arc<Partition>, from: i64, epoch: i32) -> Result<PartitionData, ErrorCode> {
         let asked = FetchPartition {
-            key: (TopicKey::Id(topic()), 0),
+            key: PartitionKey { topic: TopicKey::Id(topic()), index: 0 },
             fetch_offset: from,
             max_bytes: 1_000,
             current_leader_epoch: Some(LeaderEpoch(epoch)),

@@ -18,7 +18,8 @@ use super::dispatch::outcome::timeout;
 use super::dispatch::quotas;
 use super::dispatch::reply::{CloseReason, Concurrency, Reply, Response};
 use super::dispatch::wire::{leader_epoch, text};
-use super::produce::node_endpoints;
+use super::dispatch::leader_hints::node_endpoints;
+use crate::broker::auth::permissions::Permissions;
 use crate::broker::fetch::session::{FetchPartition, SessionContext, SessionRequest};
 use crate::broker::fetch::{self, Content, FetchError, FetchParams, Fetched, Records};
 use crate::client::WEB_UI_CLIENT_ID;
@@ -57,58 +58,77 @@ impl RawApi for FetchRequest {
     fn call(context: RequestContext, body: Bytes) -> Result<Reply, CloseReason> {
         let request = Self::decode(&body, context.version);
         let request = request.map_err(|cause| malformed(FETCH_KEY, cause))?;
-        // Enter the session in the order of the connection, so that its epochs arrive in the order in which they were sent.
-        let params = params(&context, &request, body.len());
-        let uses_ids = context.version >= FIRST_VERSION_WITH_TOPIC_IDS;
-        let (partitions, forgotten) = partitions(&request, uses_ids);
-        let session = SessionRequest {
-            id: request.session_id,
-            epoch: request.session_epoch,
-            uses_ids,
-            follower: params.follower.is_some(),
+        let params = fetch_params(&context, &request, body.len());
+
+        let entered = authorize(&context, &params).and_then(|permissions| {
+            // This does not wait for the future below, so that the epochs of a session arrive in the order in which they were sent.
+            Ok((permissions, enter_session(&context, &request, &params)?))
+        });
+        let (permissions, mut session) = match entered {
+            Ok(entered) => entered,
+            Err(error) => return Ok(Reply::Ready(Ok(encode(&context, &FetchBody { error, ..FetchBody::default() })))),
         };
-        let now = context.broker.cx.clock.elapsed();
-        let permissions = context.permissions();
-        // A client that poses as a follower must not move the high watermark (rule X10).
-        if params.follower.is_some()
-            && let Some(permissions) = &permissions
-            && !permissions.cluster(Operation::ClusterAction)
-        {
-            context.log_denied("Fetch", permissions);
-            let body = FetchBody { error: ErrorCode::ClusterAuthorizationFailed, ..FetchBody::default() };
-            return Ok(Reply::Ready(Ok(encode(&context, &body))));
-        }
-        // Followers may read every topic.
-        let permissions = if params.follower.is_some() { None } else { permissions };
-        let mut session = match context.broker.fetches.sessions.begin(session, partitions, &forgotten, now) {
-            Ok(session) => session,
-            Err(error) => {
-                let body = FetchBody { error: error.code(), ..FetchBody::default() };
-                return Ok(Reply::Ready(Ok(encode(&context, &body))));
-            }
-        };
+
         let may_redirect = params.may_read_follower
             && context.broker.broker_config().replication.followers_serve
             && !request.rack_id.is_empty();
         Ok(Reply::Pending(Box::pin(async move {
             let image = may_redirect.then(|| context.broker.image());
-            let place = ClientMetadata { rack: &request.rack_id, listener: &context.connection.listener };
-            let near = image.as_ref().map(|image| (place, image.as_ref()));
-            let pace = params.follower.is_none().then_some(&context.connection.fetch_pace);
-            let params = FetchParams { near, permissions: permissions.as_ref(), pace, ..params };
+            let client = ClientMetadata { rack: &request.rack_id, listener: &context.connection.listener };
+            let params = FetchParams {
+                near: image.as_ref().map(|image| (client, image.as_ref())),
+                permissions: permissions.as_ref(),
+                pace: params.follower.is_none().then_some(&context.connection.fetch_pace),
+                ..params
+            };
+
             let fetched = fetch::fetch(&context.broker.fetches, &mut session, &params);
             let (fetched, pause) = match params.follower {
                 None => context.with_thread_time(fetched).await,
                 Some(_) => (fetched.await, Duration::ZERO),
             };
-            permissions.iter().for_each(|permissions| context.log_denied("Fetch", permissions));
+
+            if let Some(permissions) = &permissions {
+                context.log_denied("Fetch", permissions);
+            }
             Ok(ResponseBuilder::new(&context, &params).respond(&session, fetched, pause))
         })))
     }
 }
 
+/// Returns the permissions by which each topic is checked. `None`: the client may read all of them.
+#[inline]
+fn authorize(context: &RequestContext, params: &FetchParams<'_>) -> Result<Option<Permissions>, ErrorCode> {
+    let Some(permissions) = context.permissions() else { return Ok(None) };
+    if params.follower.is_none() {
+        return Ok(Some(permissions));
+    }
+
+    // A client that poses as a follower must not move the high watermark (rule X10).
+    if !permissions.cluster(Operation::ClusterAction) {
+        context.log_denied("Fetch", &permissions);
+        return Err(ErrorCode::ClusterAuthorizationFailed);
+    }
+    Ok(None)
+}
+
+#[inline]
+fn enter_session(context: &RequestContext, request: &FetchRequest, params: &FetchParams<'_>) -> Result<SessionContext, ErrorCode> {
+    let uses_ids = context.version >= FIRST_VERSION_WITH_TOPIC_IDS;
+    let (partitions, forgotten) = requested_partitions(request, uses_ids);
+    let session = SessionRequest {
+        id: request.session_id,
+        epoch: request.session_epoch,
+        uses_ids,
+        follower: params.follower.is_some(),
+    };
+
+    let now = context.broker.cx.clock.elapsed();
+    context.broker.fetches.sessions.begin(session, partitions, &forgotten, now).map_err(|error| error.code())
+}
+
 /// The partitions to fetch, and those that the session forgets.
-fn partitions(request: &FetchRequest, uses_ids: bool) -> (Vec<FetchPartition>, Vec<PartitionKey>) {
+fn requested_partitions(request: &FetchRequest, uses_ids: bool) -> (Vec<FetchPartition>, Vec<PartitionKey>) {
     let key = |name: &str, id: Uuid| {
         if uses_ids {
             TopicKey::Id(TopicId::new(id).unwrap_or(TopicId::ZERO))
@@ -116,11 +136,12 @@ fn partitions(request: &FetchRequest, uses_ids: bool) -> (Vec<FetchPartition>, V
             TopicKey::Name(name.into())
         }
     };
+
     let mut partitions = Vec::with_capacity(request.topics.iter().map(|topic| topic.partitions.len()).sum());
     for topic in &request.topics {
         let key = key(&topic.name, topic.id);
         partitions.extend(topic.partitions.iter().map(|partition| FetchPartition {
-            key: (key.clone(), partition.index),
+            key: PartitionKey { topic: key.clone(), index: partition.index },
             fetch_offset: partition.fetch_offset,
             max_bytes: partition.max_bytes,
             current_leader_epoch: leader_epoch(partition.current_leader_epoch),
@@ -130,9 +151,10 @@ fn partitions(request: &FetchRequest, uses_ids: bool) -> (Vec<FetchPartition>, V
             sent: None,
         }));
     }
+
     let forgotten = request.forgotten_topics.iter().flat_map(|topic| {
         let key = key(&topic.name, topic.id);
-        topic.partitions.iter().map(move |index| (key.clone(), *index))
+        topic.partitions.iter().map(move |index| PartitionKey { topic: key.clone(), index: *index })
     });
     (partitions, forgotten.collect())
 }
@@ -142,22 +164,22 @@ pub(super) fn max_wait(max_wait_ms: i32, size_bytes: usize) -> Duration {
     timeout(max_wait_ms).min(if size_bytes > SMALL_REQUEST_BYTES { WAIT_MAX_LARGE } else { WAIT_MAX })
 }
 
-fn params(context: &RequestContext, request: &FetchRequest, size_bytes: usize) -> FetchParams<'static> {
-    let mut limit = context.broker.broker_config().fetch_max_bytes;
+fn fetch_params(context: &RequestContext, request: &FetchRequest, size_bytes: usize) -> FetchParams<'static> {
     let replica = request.replica();
-    if replica.replica_id < 0 {
+    let is_follower = replica.replica_id >= 0;
+
+    let mut limit = context.broker.broker_config().fetch_max_bytes;
+    if !is_follower {
         limit = limit.min(context.quota_bytes_max(Quota::ConsumerBytes));
     }
+
     FetchParams {
         max_wait: max_wait(request.max_wait_ms, size_bytes),
         min_bytes: usize::try_from(request.min_bytes).unwrap_or(0),
         max_bytes: usize::try_from(request.max_bytes).unwrap_or(0).min(limit),
         read_committed: request.isolation_level == READ_COMMITTED,
-        follower: (replica.replica_id >= 0).then_some(ReplicaEntry {
-            id: BrokerId(replica.replica_id),
-            epoch: BrokerEpoch(replica.replica_epoch),
-        }),
-        may_read_follower: replica.replica_id < 0 && context.version >= FIRST_VERSION_WITH_RACKS,
+        follower: is_follower.then_some(ReplicaEntry { id: BrokerId(replica.replica_id), epoch: BrokerEpoch(replica.replica_epoch) }),
+        may_read_follower: !is_follower && context.version >= FIRST_VERSION_WITH_RACKS,
         near: None,
         permissions: None,
         pace: None,
@@ -199,7 +221,7 @@ impl<'a> ResponseBuilder<'a> {
         if matches!(session, SessionContext::Incremental(..)) {
             fetched.retain(Fetched::is_new);
         }
-        let topics = self.topics(&mut fetched);
+        let topics = self.group_by_topic(&mut fetched);
 
         if self.is_traffic {
             metrics::count(Flow::FetchedRecords, self.records);
@@ -222,13 +244,13 @@ impl<'a> ResponseBuilder<'a> {
     }
 
     /// Lists each topic once, in the order of their first partitions.
-    fn topics(&mut self, fetched: &mut [Fetched]) -> Vec<FetchedTopic> {
+    fn group_by_topic(&mut self, fetched: &mut [Fetched]) -> Vec<FetchedTopic> {
         let mut topics: Vec<FetchedTopic> = Vec::new();
         let mut places = HashMap::default();
         for of_topic in fetched.chunk_by_mut(Fetched::has_topic_of) {
-            let Some(key) = of_topic.first().map(|first| &first.asked.key.0) else { continue };
+            let Some(key) = of_topic.first().map(|first| &first.asked.key.topic) else { continue };
             let place = *places.entry(key.clone()).or_insert_with(|| {
-                topics.push(topic_of(key));
+                topics.push(empty_topic(key));
                 topics.len() - 1
             });
             if let Some(topic) = topics.get_mut(place) {
@@ -246,7 +268,7 @@ impl<'a> ResponseBuilder<'a> {
     /// Takes the records out of `fetched`.
     #[inline]
     fn fill(&mut self, partition: &mut FetchedPartition, fetched: &mut Fetched) {
-        partition.index = fetched.asked.key.1;
+        partition.index = fetched.asked.key.index;
         let data = match &mut fetched.outcome {
             Ok(data) => data,
             Err(error) => return self.fill_error(partition, *error),
@@ -265,17 +287,17 @@ impl<'a> ResponseBuilder<'a> {
             }
             Content::Nearest(replica) => partition.preferred_read_replica = replica.get(),
             Content::Records(records) => {
-                self.count(records, fetched.asked.fetch_offset);
+                self.count_records(records, fetched.asked.fetch_offset);
                 self.files.extend(std::mem::take(&mut records.read.files));
                 partition.records = std::mem::take(&mut records.read.chunks);
                 if let Some(transactions) = &mut partition.aborted_transactions {
-                    transactions.extend(records.aborted.iter().map(aborted));
+                    transactions.extend(records.aborted.iter().map(aborted_transaction));
                 }
             }
         }
     }
 
-    fn count(&mut self, records: &Records, fetch_offset: i64) {
+    fn count_records(&mut self, records: &Records, fetch_offset: i64) {
         let bytes = records.read.size_bytes;
         self.records += records.offsets_after(fetch_offset);
         self.bytes += bytes;
@@ -325,14 +347,14 @@ fn is_of_web_ui(context: &RequestContext) -> bool {
         && context.permissions().is_none_or(|permissions| permissions.whole_cluster(Operation::ClusterAction))
 }
 
-fn topic_of(key: &TopicKey) -> FetchedTopic {
+fn empty_topic(key: &TopicKey) -> FetchedTopic {
     match key {
         TopicKey::Name(name) => FetchedTopic { name: text(name), ..FetchedTopic::default() },
         TopicKey::Id(id) => FetchedTopic { id: id.uuid(), ..FetchedTopic::default() },
     }
 }
 
-const fn aborted(transaction: &log::AbortedTransaction) -> AbortedTransaction {
+const fn aborted_transaction(transaction: &log::AbortedTransaction) -> AbortedTransaction {
     AbortedTransaction { producer_id: transaction.producer_id, first_offset: transaction.first_offset }
 }
 

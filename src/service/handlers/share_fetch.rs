@@ -15,7 +15,7 @@ use super::dispatch::quotas;
 use super::dispatch::reply::{CloseReason, Reply, Response};
 use super::dispatch::wire_groups::check_share_groups;
 use super::fetch::max_wait;
-use super::produce::node_endpoints;
+use super::dispatch::leader_hints::node_endpoints;
 use crate::broker::errors::ApiError;
 use crate::broker::share::request::{Limits, PartitionResponses, ShareRequest};
 use crate::protocol::error::ErrorCode;

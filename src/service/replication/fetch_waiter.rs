@@ -37,8 +37,12 @@ impl TopicKey {
     }
 }
 
-/// A partition as the fetch names it: topic and index.
-pub type PartitionKey = (TopicKey, i32);
+/// A partition as the fetch names it.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct PartitionKey {
+pub topic: TopicKey,
+pub index: i32,
+}
 
 /// Which records a fetch may read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -119,7 +123,7 @@ impl FetchWaiter {
     }
 
     /// `bytes` more are readable: wakes the task if these are enough.
-    fn count(&self, bytes: i64) {
+fn count_readable(&self, bytes: i64) {
         if self.lacking_bytes.fetch_sub(bytes, Ordering::AcqRel) <= bytes {
             self.wake.notify_one();
         }
@@ -159,28 +163,37 @@ impl FetchWaiter {
     }
 }
 
+/// The fetches that watch one partition.
 #[derive(Debug, Default)]
-pub struct FetchWaiters(Mutex<Vec<(Weak<FetchWaiter>, PartitionKey)>>);
+pub struct FetchWaiters(Mutex<Vec<Registration>>);
+
+#[derive(Debug)]
+struct Registration {
+watch: Weak<FetchWaiter>,
+/// The name that this fetch has for the partition.
+partition: PartitionKey,
+}
 
 impl FetchWaiters {
     /// Adds changes of this partition to `watch`, under the name `partition`, until the watch is dropped. Cost: linear in the number of
     /// fetches that watch the partition.
     pub fn add(&self, watch: &Arc<FetchWaiter>, partition: &PartitionKey) {
         let mut watches = self.0.lock();
-        if watches.iter().any(|(other, _)| Weak::as_ptr(other) == Arc::as_ptr(watch)) {
-            return;
-        }
-        watches.retain(|(other, _)| other.strong_count() > 0);
-        if watches.is_empty() {
-            watches.shrink_to(4);
-        }
-        watches.push((Arc::downgrade(watch), partition.clone()));
-    }
+if watches.iter().any(|other| Weak::as_ptr(&other.watch) == Arc::as_ptr(watch)) {
+return;
+}
 
-    /// Marks this partition as changed for the fetches that `concerns` returns true for, and tells them with `tell`.
-    fn changed(&self, concerns: impl Fn(Readable) -> bool, tell: impl Fn(&FetchWaiter)) {
-        for (watch, partition) in self.0.lock().iter() {
-            if let Some(watch) = watch.upgrade().filter(|watch| concerns(watch.readable)) {
+watches.retain(|other| other.watch.strong_count() > 0);
+if watches.is_empty() {
+watches.shrink_to(4);
+}
+watches.push(Registration { watch: Arc::downgrade(watch), partition: partition.clone() });
+}
+
+/// Marks this partition as changed for the fetches that `concerns` returns true for, and tells them with `tell`.
+fn changed(&self, concerns: impl Fn(Readable) -> bool, tell: impl Fn(&FetchWaiter)) {
+for Registration { watch, partition } in self.0.lock().iter() {
+if let Some(watch) = watch.upgrade().filter(|watch| concerns(watch.readable)) {
                 watch.mark(partition);
                 tell(&watch);
             }
@@ -189,7 +202,7 @@ impl FetchWaiters {
 
     /// `bytes` more are readable for the fetches of this kind.
     pub fn grew(&self, readable: Readable, bytes: i64) {
-        self.changed(|of| of == readable, |watch| watch.count(bytes));
+self.changed(|of| of == readable, |watch| watch.count_readable(bytes));
     }
 
     /// The high watermark changed. Followers see it at their next fetch, or immediately with `wake`.
@@ -222,7 +235,7 @@ mod tests {
     use super::*;
 
     fn key(index: i32) -> PartitionKey {
-        (TopicKey::Name("t".into()), index)
+        PartitionKey { topic: TopicKey::Name("t".into()), index }
     }
 
     async fn is_woken(watch: &FetchWaiter) -> bool {

@@ -124,7 +124,7 @@ impl Acceptor {
 
     fn hand_over(&self, stream: TcpStream, peer: SocketAddr) {
         let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
-        let about = Arc::new(Connection {
+        let connection = Arc::new(Connection {
             listener: self.listener.name.clone(),
             peer,
             refused_batches: RefusedBatches::default(),

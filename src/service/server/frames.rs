@@ -99,6 +99,7 @@ impl FrameReader {
             self.expects_large = true;
             return self.large.take().map(|large| large.buffer.freeze());
         }
+
         if self.arrived.len() >= PREFIX_BYTES + length {
             self.arrived.advance(PREFIX_BYTES);
             self.expects_large = length >= LARGE_FRAME_BYTES;
@@ -109,6 +110,7 @@ impl FrameReader {
             self.arrived.advance(length);
             return frame;
         }
+
         if length >= LARGE_FRAME_BYTES && self.arrived.len() >= HEAD_BYTES {
             self.arrived.advance(PREFIX_BYTES);
             let mut buffer = BytesMut::with_capacity(length.min(self.trusted_bytes));
@@ -134,11 +136,13 @@ impl FrameReader {
             }
             return poll_read(cx, stream, buffer, missing.min(bytes_max));
         }
+
         if self.expects_large && self.arrived.len() < HEAD_BYTES {
             let missing = HEAD_BYTES - self.arrived.len();
             self.arrived.reserve(missing);
             return poll_read(cx, stream, &mut self.arrived, missing);
         }
+
         if self.arrived.capacity() - self.arrived.len() < SMALL_READ_BYTES / 4 {
             self.arrived.reserve(SMALL_READ_BYTES);
         }
@@ -151,7 +155,7 @@ impl FrameReader {
     }
 
     /// Releases unused memory at the end of a poll.
-    pub(super) fn rest(&mut self) {
+    pub(super) fn release_unused_memory(&mut self) {
         if self.arrived.is_empty() {
             self.arrived = BytesMut::new();
         } else if self.arrived.len() <= self.arrived.capacity() / REST_PART {
@@ -224,7 +228,7 @@ mod tests {
                 length = None;
             }
             if out.len() % 3 == 2 {
-                reader.rest();
+                reader.release_unused_memory();
             }
             if reader.poll_receive(&mut cx, &mut stream, usize::MAX).is_pending() {
                 assert!(reader.large.is_none() && reader.arrived.is_empty());
@@ -276,7 +280,7 @@ mod tests {
         assert!(reader.holds_nothing());
         assert!(reader.poll_receive(&mut cx, &mut stream, usize::MAX).is_ready());
         assert!(reader.take(8).is_some());
-        reader.rest();
+        reader.release_unused_memory();
         assert!(reader.holds_nothing());
     }
 }

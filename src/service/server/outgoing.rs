@@ -1,4 +1,4 @@
-//! The bytes that wait for the socket of a connection. Consecutive pieces are sent in one vectored write, and those that come with their
+//! The bytes that wait for the socket of a connection. Consecutive chunks are sent in one vectored write, and those that come with their
 //! file by `sendfile`, unless the connection has TLS.
 
 use std::collections::VecDeque;
@@ -18,8 +18,8 @@ use crate::security::stream::{self, Stream};
 use crate::sys::files::{pages, sendfile::MappedFile};
 use crate::types::task;
 
-/// Maximum number of pieces in one write.
-const WRITE_PIECES_MAX: usize = 64;
+/// Maximum number of chunks in one write.
+const WRITE_CHUNKS_MAX: usize = 64;
 /// Fetched records were in memory when they were read. After this time in the queue they may have been evicted.
 const RESIDENT_FOR: Duration = Duration::from_millis(500);
 
@@ -38,18 +38,18 @@ impl Destination for Stream {
     }
 }
 
-struct Piece {
+struct Chunk {
     bytes: Bytes,
     file: Option<Box<MappedFile>>,
 }
 
 #[derive(Default)]
 pub(super) struct Outgoing {
-    pieces: VecDeque<Piece>,
+    chunks: VecDeque<Chunk>,
     size_bytes: usize,
     /// The time of the first write since the queue was empty.
     writes_since: Option<Duration>,
-    /// Reads evicted pages of the first pieces again.
+    /// Reads evicted pages of the first chunks again.
     loading: Option<task::Output<io::Result<()>>>,
 }
 
@@ -61,7 +61,7 @@ impl Outgoing {
     pub(super) fn push(&mut self, Response { chunks, mut files, .. }: Response) {
         for bytes in chunks.into_iter().filter(|chunk| !chunk.is_empty()) {
             self.size_bytes += bytes.len();
-            self.pieces.push_back(Piece { file: files.take(&bytes).map(Box::new), bytes });
+            self.chunks.push_back(Chunk { file: files.take(&bytes).map(Box::new), bytes });
         }
     }
 
@@ -76,12 +76,14 @@ impl Outgoing {
         if now > *self.writes_since.get_or_insert(now) + RESIDENT_FOR {
             ready!(self.poll_resident(cx, bytes_max))?;
         }
-        let has_file = self.pieces.iter().take(WRITE_PIECES_MAX).any(|piece| piece.file.is_some());
+
+        let has_file = self.chunks.iter().take(WRITE_CHUNKS_MAX).any(|chunk| chunk.file.is_some());
         let written = if has_file && let Some(socket) = to.plain_socket() {
             ready!(self.poll_send(cx, socket, bytes_max))?
         } else {
-            ready!(Pin::new(to).poll_write_vectored(cx, &slices(self.pieces.iter(), bytes_max)))?
+            ready!(Pin::new(to).poll_write_vectored(cx, &slices(self.chunks.iter(), bytes_max)))?
         };
+
         if written == 0 {
             return Poll::Ready(Err(ErrorKind::WriteZero.into()));
         }
@@ -92,14 +94,16 @@ impl Outgoing {
     /// Ready when the next `bytes_max` are in memory, so that this thread does not wait for a disk.
     fn poll_resident(&mut self, cx: &mut Context<'_>, bytes_max: usize) -> Poll<io::Result<()>> {
         if self.loading.is_none() {
-            let next = slices(self.pieces.iter(), bytes_max);
-            let evicted = next.iter().zip(&self.pieces).filter(|(slice, _)| !pages::are_resident(slice));
+            let next = slices(self.chunks.iter(), bytes_max);
+            let evicted = next.iter().zip(&self.chunks).filter(|(slice, _)| !pages::are_resident(slice));
             let evicted: Vec<Bytes> =
-                evicted.map(|(slice, piece)| piece.bytes.slice(..slice.len())).collect();
-            let load =
-                |evicted: Vec<Bytes>| move || evicted.iter().try_for_each(|bytes| pages::populate(bytes));
-            self.loading = (!evicted.is_empty()).then(|| task::spawn_blocking(load(evicted)));
+                evicted.map(|(slice, chunk)| chunk.bytes.slice(..slice.len())).collect();
+if !evicted.is_empty() {
+let load = move || evicted.iter().try_for_each(|bytes| pages::populate(bytes));
+self.loading = Some(task::spawn_blocking(load));
+}
         }
+
         let Some(loading) = &mut self.loading else { return Poll::Ready(Ok(())) };
         let loaded = ready!(Pin::new(loading).poll(cx));
         self.loading = None;
@@ -122,50 +126,51 @@ impl Outgoing {
         }
     }
 
-    /// Sends the first piece from its file, or else the pieces before the next file.
+    /// Sends the first chunk from its file, or else the chunks before the next file.
     fn send(&self, socket: &TcpStream, bytes_max: usize) -> io::Result<usize> {
-        if let Some(Piece { bytes, file: Some(file) }) = self.pieces.front() {
+        if let Some(Chunk { bytes, file: Some(file) }) = self.chunks.front() {
             return file.send(bytes.get(..bytes_max).unwrap_or(bytes), socket);
         }
-        let before = slices(self.pieces.iter().take_while(|piece| piece.file.is_none()), bytes_max);
+
+        let before = slices(self.chunks.iter().take_while(|chunk| chunk.file.is_none()), bytes_max);
         // They share a packet with the bytes that follow.
-        let more = if before.len() < self.pieces.len() { libc::MSG_MORE } else { 0 };
+        let more = if before.len() < self.chunks.len() { libc::MSG_MORE } else { 0 };
         SockRef::from(socket).send_vectored_with_flags(&before, more | libc::MSG_NOSIGNAL)
     }
 
-    /// Returns whether the first piece had a file.
+    /// Returns whether the first chunk had a file.
     fn forget_first_file(&mut self) -> bool {
-        self.pieces.front_mut().and_then(|piece| piece.file.take()).is_some()
+        self.chunks.front_mut().and_then(|chunk| chunk.file.take()).is_some()
     }
 
     /// Removes the bytes that were written.
     fn remove(&mut self, mut written: usize) {
         self.size_bytes = self.size_bytes.saturating_sub(written);
-        while let Some(piece) = self.pieces.front_mut() {
-            if written < piece.bytes.len() {
-                return piece.bytes.advance(written);
+        while let Some(chunk) = self.chunks.front_mut() {
+            if written < chunk.bytes.len() {
+                return chunk.bytes.advance(written);
             }
-            written -= piece.bytes.len();
-            self.pieces.pop_front();
+            written -= chunk.bytes.len();
+            self.chunks.pop_front();
         }
     }
 
     /// To be called when all responses are sent. Releases memory after a burst.
-    pub(super) fn rest(&mut self) {
+    pub(super) fn release_unused_memory(&mut self) {
         self.writes_since = None;
-        if self.pieces.capacity() > WRITE_PIECES_MAX {
-            self.pieces = VecDeque::new();
+        if self.chunks.capacity() > WRITE_CHUNKS_MAX {
+            self.chunks = VecDeque::new();
         }
     }
 }
 
-/// The first pieces, with at most `bytes_max` in total.
+/// The first chunks, with at most `bytes_max` in total.
 fn slices<'a>(
-    pieces: impl Iterator<Item = &'a Piece>,
+    chunks: impl Iterator<Item = &'a Chunk>,
     bytes_max: usize,
-) -> SmallVec<[IoSlice<'a>; WRITE_PIECES_MAX]> {
+) -> SmallVec<[IoSlice<'a>; WRITE_CHUNKS_MAX]> {
     let mut left = bytes_max;
-    let parts = pieces.take(WRITE_PIECES_MAX).map_while(|Piece { bytes, .. }| {
+    let parts = chunks.take(WRITE_CHUNKS_MAX).map_while(|Chunk { bytes, .. }| {
         let part = bytes.get(..left).unwrap_or(bytes);
         left -= part.len();
         (!part.is_empty()).then(|| IoSlice::new(part))

@@ -120,11 +120,7 @@ impl Pipeline {
 
     /// Adds the next request, with its response.
     pub(super) fn push_ready(&mut self, api_key: i16, received_at: Duration, mut response: Response) {
-        self.closing = response.then_close.take().or(self.closing.take());
-        self.pause = self.pause.max(response.pause);
-        let bytes = response.size_bytes();
-        self.waiting_bytes += bytes;
-        self.waiting_memory_bytes += memory_bytes(api_key, &response);
+self.note_ready(api_key, &mut response);
         let concurrency = Concurrency::Exclusive;
         self.slots.push_back(InFlightRequest { api_key, concurrency, received_at, response: Some(response) });
     }
@@ -150,42 +146,54 @@ impl Pipeline {
         let mut frame_bytes_done = 0;
         while let Some(done) = self.pending.take_ready(cx)? {
             frame_bytes_done += done.frame_bytes;
-            self.fill(done.number, done.response);
+self.fill_slot(done.number, done.response);
         }
         Ok(frame_bytes_done)
     }
 
-    fn fill(&mut self, number: u64, response: Result<Response, CloseReason>) {
-        let index = number.checked_sub(self.first_number).and_then(|index| usize::try_from(index).ok());
-        // No slot: an earlier request has ended the connection.
-        let Some((index, slot)) = index.and_then(|index| Some((index, self.slots.get_mut(index)?))) else {
-            return;
-        };
-        match slot.concurrency {
-            Concurrency::Exclusive => self.exclusive = false,
-            Concurrency::Append => self.appends -= 1,
-            Concurrency::Read => {}
-        }
-        match response {
-            Ok(mut response) => {
-                self.closing = response.then_close.take().or(self.closing.take());
-                self.pause = self.pause.max(response.pause);
-                let bytes = response.size_bytes();
-                self.waiting_bytes += bytes;
-                self.waiting_memory_bytes += memory_bytes(slot.api_key, &response);
-                slot.response = Some(response);
-            }
-            Err(reason) => {
-                for slot in self.slots.drain(index..) {
-                    let Some(response) = slot.response else { continue };
-                    let bytes = response.size_bytes();
-                    self.waiting_bytes -= bytes;
-                    self.waiting_memory_bytes -= memory_bytes(slot.api_key, &response);
-                }
-                self.closing = Some(reason);
-            }
-        }
-    }
+/// Counts a response that waits in its slot, and takes over what it asks of the connection.
+#[inline]
+fn note_ready(&mut self, api_key: i16, response: &mut Response) {
+self.closing = response.then_close.take().or(self.closing.take());
+self.pause = self.pause.max(response.pause);
+self.waiting_bytes += response.size_bytes();
+self.waiting_memory_bytes += memory_bytes(api_key, response);
+}
+
+fn fill_slot(&mut self, number: u64, response: Result<Response, CloseReason>) {
+// Without a slot, an earlier request has ended the connection.
+let index = number.checked_sub(self.first_number).and_then(|index| usize::try_from(index).ok());
+let Some(index) = index else { return };
+let Some(&InFlightRequest { api_key, concurrency, .. }) = self.slots.get(index) else { return };
+
+match concurrency {
+Concurrency::Exclusive => self.exclusive = false,
+Concurrency::Append => self.appends -= 1,
+Concurrency::Read => {}
+}
+
+match response {
+Ok(mut response) => {
+self.note_ready(api_key, &mut response);
+if let Some(slot) = self.slots.get_mut(index) {
+slot.response = Some(response);
+}
+}
+Err(reason) => {
+self.drop_slots_from(index);
+self.closing = Some(reason);
+}
+}
+}
+
+fn drop_slots_from(&mut self, index: usize) {
+for slot in self.slots.drain(index..) {
+if let Some(response) = slot.response {
+self.waiting_bytes -= response.size_bytes();
+self.waiting_memory_bytes -= memory_bytes(slot.api_key, &response);
+}
+}
+}
 
     /// Queues the responses that are next in order, at most the bytes of one poll.
     fn queue_ready(&mut self, now: Duration) {
@@ -193,11 +201,13 @@ impl Pipeline {
             let Some(slot) = self.slots.front_mut() else { return };
             let Some(response) = slot.response.take() else { return };
             metrics::request_done(slot.api_key, now.saturating_sub(slot.received_at));
+
             let bytes = response.size_bytes();
             let memory_bytes = memory_bytes(slot.api_key, &response);
             self.waiting_bytes -= bytes;
             self.waiting_memory_bytes -= memory_bytes;
             self.outgoing_memory_bytes += memory_bytes;
+
             self.outgoing.push(response);
             self.slots.pop_front();
             self.first_number += 1;
@@ -216,12 +226,13 @@ impl Pipeline {
             self.queue_ready(now);
             if !self.has_outgoing() {
                 self.outgoing_memory_bytes = 0;
-                self.outgoing.rest();
+                self.outgoing.release_unused_memory();
                 return Ok(Written::All);
             }
             if *allowance == 0 {
                 return Ok(Written::Yielded);
             }
+
             let Poll::Ready(written) = self.outgoing.poll_write(cx, stream, now, *allowance)? else {
                 return Ok(Written::Blocked);
             };

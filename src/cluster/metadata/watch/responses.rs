@@ -22,7 +22,7 @@ pub(in crate::metadata) struct Batch {
 }
 
 /// Why a watch ended.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, thiserror::Error)]
 pub(in crate::metadata) enum End {
     /// The stream ended: open it again at the revision of the image.
     #[error("{0}")]

@@ -120,8 +120,10 @@ pub(in crate::broker) async fn collect(
 
     let reports = by_broker.into_iter().map(|(id, partitions)| async move {
         let partitions = Vec::from_iter(partitions);
-        (id, if id == cx.id() { report(cx, &partitions) } else { ask(peers, id, &partitions).await })
+let report = if id == cx.id() { report(cx, &partitions) } else { ask_for_logs(peers, id, &partitions).await };
+(id, report)
     });
+
     let mut logs: BTreeMap<PartitionId, ComparedLogs> = BTreeMap::new();
     for (broker, report) in join_all(reports).await {
         add_report(&mut logs, broker, report);
@@ -140,7 +142,7 @@ pub(super) fn add_report(
     }
 }
 
-async fn ask(peers: &Peers, broker: BrokerId, partitions: &[PartitionId]) -> Vec<RestoredLog> {
+async fn ask_for_logs(peers: &Peers, broker: BrokerId, partitions: &[PartitionId]) -> Vec<RestoredLog> {
     let mut logs = Vec::new();
     for partitions in partitions.chunks(PARTITIONS_IN_REQUEST) {
         let name = LOGS.name_for(serde_json::json!(partitions));

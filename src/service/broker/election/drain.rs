@@ -57,6 +57,7 @@ async fn follow_configuration(
     let me = elections.cx.replica_entry();
     let wanted = elections.cx.config.is_draining(&elections.cx.dynamic(image));
     let Some(live) = image.brokers.get(&me.id).filter(|live| live.epoch == me.epoch) else { return wanted };
+
     if live.draining != wanted {
         let _locked = elections.flags.lock().await;
         if elections.is_leaving() {
@@ -69,10 +70,11 @@ async fn follow_configuration(
         }
         return true;
     }
+
     if wanted && !elections.is_leaving() {
-        let changes = hand_overs(&elections.cx, image, led, false);
+        let changes = plan_hand_overs(&elections.cx, image, led, false);
         if !changes.is_empty() {
-            send(&elections.cx, changes).await;
+            send_hand_overs(&elections.cx, changes).await;
         }
     }
     wanted
@@ -99,6 +101,7 @@ pub async fn leave(elections: &Elections, limit: Duration) {
         debug!(alone, enabled, reachable, "leaderships are not handed over");
         return;
     }
+
     let begun = elections.cx.clock.elapsed();
     let progress = AtomicUsize::new(0);
     match while_it_progresses(limit, &progress, leave_in_order(elections, &progress)).await {
@@ -144,21 +147,23 @@ async fn leave_in_order(elections: &Elections, progress: &AtomicUsize) -> Result
     // Set both flags first, in one change: no broker hands leaderships to this broker, all other leaders remove it from their ISRs, and no
     // new leader adds it again (KIP-841).
     elections.cx.metadata.set_flags(true, true).await?;
+
     let mut handed_over = 0;
     let mut led = led_by(elections.cx.id());
     loop {
-        let changes = hand_overs(&elections.cx, &elections.cx.image(), &mut led, true);
+        let changes = plan_hand_overs(&elections.cx, &elections.cx.image(), &mut led, true);
         if changes.is_empty() {
             break;
         }
         let asked = changes.len();
-        let written = send(&elections.cx, changes).await;
+        let written = send_hand_overs(&elections.cx, changes).await;
         handed_over += written;
         progress.store(handed_over, Ordering::Release);
         if written < asked {
             tokio::time::sleep(RETRY_AT_THE_END).await;
         }
     }
+
     until_left(&elections.cx).await?;
     let revision = elections.cx.image().revision;
     // Wait until the roles have ended here too, so that every delayed request gets the new leader.
@@ -174,6 +179,7 @@ async fn until_left(cx: &BrokerContext) -> Result<(), MetadataError> {
     if idle.len() <= IDLE_AWAITED_MAX {
         awaited.extend(idle);
     }
+
     let mut images = cx.metadata.images();
     let me = cx.replica_entry();
     let left = images.wait_for(|image| {
@@ -196,7 +202,7 @@ fn led_by(id: BrokerId) -> SelectedTopics {
 }
 
 /// Returns the changes that hand over the partitions that this broker leads and another broker can lead. If it `stops`, it also leaves their ISRs.
-fn hand_overs(
+fn plan_hand_overs(
     cx: &BrokerContext,
     image: &Arc<ClusterImage>,
     led: &mut SelectedTopics,
@@ -205,6 +211,7 @@ fn hand_overs(
     let mut changes = Vec::new();
     let me = cx.replica_entry();
     let why = format!("broker {} is {}", me.id, if stops { "stopping" } else { "draining" });
+
     for topic in led.of(image) {
         let mut min_insync_replicas = None;
         for (index, state) in (0..).zip(&topic.partitions) {
@@ -217,6 +224,7 @@ fn hand_overs(
                 }
                 continue;
             };
+
             let min_insync_replicas = *min_insync_replicas
                 .get_or_insert_with(|| cx.election_rules(image, topic).min_insync_replicas);
             let hand_over = LeaderTransfer {
@@ -243,6 +251,7 @@ fn hand_over_to_eligible(
     if state.elr.iter().any(|entry| cx.links.to(entry.id).state() != LinkState::Broken) {
         return None;
     }
+
     state.elr.iter().find_map(|entry| {
         election::hand_over_when_cut_off(
             at,
@@ -255,11 +264,11 @@ fn hand_over_to_eligible(
 
 /// Returns the broker that takes a partition over from `me`, if `me` leads it under this broker epoch.
 fn successor(image: &ClusterImage, state: &PartitionImage, me: ReplicaEntry) -> Option<BrokerId> {
-    (state.leader == Some(me)).then(|| election::successor(image, state, me.id)).flatten()
+if state.leader == Some(me) { election::successor(image, state, me.id) } else { None }
 }
 
 /// Sends hand-overs and returns how many were written.
-async fn send(cx: &BrokerContext, changes: Vec<PartitionChange>) -> usize {
+async fn send_hand_overs(cx: &BrokerContext, changes: Vec<PartitionChange>) -> usize {
     let asked = changes.len();
     let outcomes = cx.metadata.change_partitions(changes).await;
     let written = outcomes.iter().filter(|outcome| matches!(outcome, PartitionOutcome::Written(_))).count();

@@ -96,7 +96,9 @@ pub async fn run(elections: Arc<Elections>, stop: CancellationToken) {
     let mut images = ImageUpdates::new(&elections.cx, stop);
     let mut watches: BTreeMap<Watched, AbortOnDropHandle<()>> = BTreeMap::new();
     while let Some(image) = images.next(None).await {
-        drop(elections.absent_brokers());
+// This notes the time at which brokers have left the image.
+drop(elections.absent_brokers());
+
         let wanted = neighbours(&image, elections.cx.id(), elections.cx.inter_broker_listener());
         watches.retain(|watched, _| wanted.contains(watched));
         for watched in wanted {
@@ -129,6 +131,7 @@ async fn watch(elections: Arc<Elections>, watched: Watched) {
             Some(peer) => Ok(peer),
             None => BrokerConn::connect_as(security, &watched.address, CLIENT_ID, CONNECT_TIMEOUT).await,
         };
+
         if let Ok(peer) = peer
             && let ClientError::Closed { .. } = watch_connection(detector, watched.entry, peer).await
         {
@@ -145,6 +148,7 @@ async fn watch(elections: Arc<Elections>, watched: Watched) {
                 Err(_) => detector.clear(watched.entry),
             }
         }
+
         // Without an established connection before it, a refusal proves nothing: the port may belong to another process, or not be open
         // yet.
         tokio::time::sleep(RETRY).await;
@@ -165,6 +169,7 @@ async fn watch_connection(
         open.retain(|_, to| !to.is_closed());
         open.insert(entry, checks);
     }
+
     let mut waiting = Vec::new();
     let error = loop {
         tokio::select! {
@@ -175,6 +180,7 @@ async fn watch_connection(
         while let Ok(check) = asked.try_recv() {
             waiting.push(check);
         }
+
         match peer.is_reachable(NO_LIMIT).await {
             Ok(()) => {
                 for check in waiting.drain(..) {
@@ -185,6 +191,7 @@ async fn watch_connection(
             Err(error) => break error,
         }
     };
+
     if let ClientError::Closed { .. } = error {
         detector.suspect(entry);
     }
@@ -214,6 +221,7 @@ async fn end_dead_session(elections: Arc<Elections>, watched: Watched) {
         if stops || !image.is_registered(entry) || elections.is_leaving() {
             return;
         }
+
         if !elections.cx.metadata.is_fenced() {
             match elections.cx.metadata.end_session_of(entry).await {
                 Ok(true) => {
@@ -236,9 +244,9 @@ impl Elections {
     /// Applies the newest image and returns the brokers that are dead or may be.
     fn absent_brokers(&self) -> AbsentBrokers {
         let mut absent = self.detector.absent.lock();
-        // Read the image under the lock, so that images are applied in order.
-        let kept = LISTED_MAX.min(self.cx.broker_config().etcd.session_ttl);
-        absent.observe(&self.cx.image(), self.cx.clock.elapsed(), kept);
+let kept = LISTED_MAX.min(self.cx.broker_config().etcd.session_ttl);
+// The image is read under the lock, so that images are applied in order.
+absent.observe(&self.cx.image(), self.cx.clock.elapsed(), kept);
         absent.clone()
     }
 
@@ -265,6 +273,7 @@ impl Elections {
         let mut images = self.cx.metadata.images();
         let mut changed = detector.changed.subscribe();
         join_all(leaders.into_iter().map(|leader| detector.check_broker(leader))).await;
+
         let mut held = false;
         loop {
             images.mark_unchanged();
@@ -274,6 +283,7 @@ impl Elections {
             if !self.absent_brokers().is_held(topics, waited, reachable) {
                 break;
             }
+
             held = true;
             tokio::select! {
                 changed = images.changed() => if changed.is_err() { return },
@@ -281,6 +291,7 @@ impl Elections {
                 () = tokio::time::sleep(HOLD_MAX.saturating_sub(waited)) => {}
             }
         }
+
         if held {
             // If this broker is the new leader, it can then serve the client's next request.
             let left = HOLD_MAX.saturating_sub(self.cx.clock.elapsed().saturating_sub(begun));

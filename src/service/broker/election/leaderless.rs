@@ -59,16 +59,15 @@ impl LeaderlessPartitions {
     pub fn observe(&mut self, image: &Arc<ClusterImage>, me: ReplicaEntry, now: Duration) {
         let seen = std::mem::replace(&mut self.seen, Arc::clone(image));
         for id in image.changed_topics(&seen) {
-            let Some(topic) = image.topic_by_id(id) else {
-                let gone: Vec<_> =
-                    self.partitions.range((id, 0)..=(id, i32::MAX)).map(|(id, _)| *id).collect();
-                gone.into_iter().for_each(|id| self.remove(id));
-                continue;
-            };
+let Some(topic) = image.topic_by_id(id) else {
+self.remove_topic(id);
+continue;
+};
             let has_same_config = seen.has_same_config(image, &ConfigEntity::Topic(topic.name.clone()));
             let before = if has_same_config { seen.topics.get(&id) } else { None };
             self.examine(topic, before, me, now);
         }
+
         let is_same = self.me.replace(me) == Some(me) && seen.has_same_brokers(image);
         if !is_same || seen.intact != image.intact || !seen.has_same_defaults(image, me.id) {
             self.unexamined = Some((TopicId::ZERO, now));
@@ -77,7 +76,9 @@ impl LeaderlessPartitions {
     }
 
     fn examine_next(&mut self, most: usize) {
-        let (Some((from, since)), Some(me)) = (self.unexamined, self.me) else { return };
+let Some((from, since)) = self.unexamined else { return };
+let Some(me) = self.me else { return };
+
         let image = Arc::clone(&self.seen);
         let (topics, next) = image.topics_from(from, most);
         for topic in topics.into_iter().filter(|topic| !topic.deleting) {
@@ -101,11 +102,13 @@ impl LeaderlessPartitions {
             if before.is_some_and(|before| Arc::ptr_eq(before, state)) {
                 continue;
             }
+
             let is_leaderless = state.replicas.contains(&me.id) && election::is_leaderless(&self.seen, state);
             // With another epoch, another broker led meanwhile, and is gone too.
             if self.partitions.get(&id).is_some_and(|partition| !is_leaderless || partition.epoch != epoch) {
                 self.remove(id);
             }
+
             if is_leaderless {
                 let partition =
                     Leaderless { epoch, since: now, check_at: None, not_before: Duration::ZERO, losses: 0 };
@@ -114,6 +117,11 @@ impl LeaderlessPartitions {
             }
         }
     }
+
+fn remove_topic(&mut self, topic: TopicId) {
+let partitions: Vec<_> = self.partitions.range((topic, 0)..=(topic, i32::MAX)).map(|(id, _)| *id).collect();
+for id in partitions { self.remove(id); }
+}
 
     fn remove(&mut self, id: PartitionId) {
         self.check_at(id, None);
@@ -140,33 +148,37 @@ impl LeaderlessPartitions {
         self.unexamined.map(|(_, since)| since).or(self.due.first().map(|(at, _)| *at))
     }
 
-    /// Returns the ballots to send now, by the image that was observed last; a candidate of rank k waits for the k ahead of it. `may`:
-    /// whether the log of a partition is recovered and its directory works.
-    pub fn ballots(
-        &mut self,
-        now: Duration,
-        rules: impl Fn(&ClusterImage, &TopicImage) -> ElectionRules,
-        may: impl Fn(TopicId, i32) -> bool,
+/// Returns the ballots to send now, by the image that was observed last; a candidate of rank k waits for the k ahead of it.
+/// `can_serve`: whether the log of a partition is recovered and its directory works.
+pub fn ballots(
+&mut self,
+now: Duration,
+rules: impl Fn(&ClusterImage, &TopicImage) -> ElectionRules,
+can_serve: impl Fn(TopicId, i32) -> bool,
     ) -> Vec<Ballot> {
         let mut ballots = Vec::new();
         while ballots.is_empty() && self.next_due().is_some_and(|at| at <= now) {
             let due = self.due.iter().take_while(|(at, _)| *at <= now).take(BALLOTS_MAX);
             for (at, id @ (topic, index)) in due.copied().collect::<Vec<_>>() {
-                if !may(topic, index) {
-                    self.check_at(id, Some(now + NOT_READY_RETRY));
-                    continue;
-                }
-                let ballot = self.ballot(id, &rules).zip(self.partitions.get(&id));
-                match ballot.map(|(ballot, partition)| (partition.since + rank_delay(ballot.rank), ballot)) {
-                    None => self.check_at(id, None),
-                    // This holds even if the delay has passed: with thousands of partitions, the candidates ahead need more time.
-                    Some((due_at, _)) if due_at > at => self.check_at(id, Some(due_at)),
-                    Some((_, ballot)) => {
-                        ballots.push(ballot);
-                        self.check_at(id, Some(now + OUTCOME_RETRY));
-                    }
-                }
-            }
+if !can_serve(topic, index) {
+self.check_at(id, Some(now + NOT_READY_RETRY));
+continue;
+}
+let Some((ballot, partition)) = self.ballot(id, &rules).zip(self.partitions.get(&id)) else {
+self.check_at(id, None);
+continue;
+};
+
+// The comparison is not with `now`: with thousands of partitions, the candidates ahead need more time than the delay.
+let due_at = partition.since + rank_delay(ballot.rank);
+if due_at > at {
+self.check_at(id, Some(due_at));
+} else {
+ballots.push(ballot);
+self.check_at(id, Some(now + OUTCOME_RETRY));
+}
+}
+
             if ballots.is_empty() {
                 self.examine_next(usize::MAX);
             }
@@ -184,7 +196,7 @@ impl LeaderlessPartitions {
     }
 
     /// Applies the outcome of a ballot. `chance`, from 0 to 1, is random: candidates that lost retry at different times.
-    pub fn outcome(&mut self, ballot: &Ballot, outcome: &PartitionOutcome, now: Duration, chance: f64) {
+pub fn note_outcome(&mut self, ballot: &Ballot, outcome: &PartitionOutcome, now: Duration, chance: f64) {
         let id = (ballot.change.topic, ballot.change.partition);
         let Some(partition) = self.partitions.get_mut(&id) else { return };
         let pause = match outcome {
@@ -394,7 +406,7 @@ mod tests {
         for _ in 0..8 {
             let ballots = campaign.ballots(now);
             assert_eq!(ballots.len(), 1, "at {now}");
-            campaign.leaderless.outcome(&ballots[0], &PartitionOutcome::Rejected, ms(now), 1.0);
+            campaign.leaderless.note_outcome(&ballots[0], &PartitionOutcome::Rejected, ms(now), 1.0);
             // Other changes do not shorten the pause.
             campaign.observe(&image(&[2, 9], &topics), now);
             campaign.observe(&image(&[2], &topics), now);
@@ -412,7 +424,7 @@ mod tests {
             let mut campaign = Campaign::new();
             campaign.observe(&image(&[2], &topics), 0);
             let ballots = campaign.ballots(0);
-            campaign.leaderless.outcome(&ballots[0], &PartitionOutcome::Rejected, Duration::ZERO, chance);
+            campaign.leaderless.note_outcome(&ballots[0], &PartitionOutcome::Rejected, Duration::ZERO, chance);
             assert_eq!(campaign.next(), Some(expected));
         }
     }
@@ -426,7 +438,7 @@ mod tests {
             let mut campaign = Campaign::new();
             campaign.observe(&image(&[2], &topics), 0);
             let first = campaign.ballots(0);
-            campaign.leaderless.outcome(&first[0], &outcome, Duration::ZERO, 1.0);
+            campaign.leaderless.note_outcome(&first[0], &outcome, Duration::ZERO, 1.0);
             assert_eq!(campaign.sent(expected - 1), NONE);
             // The same compares: etcd accepts at most one of both.
             assert_eq!(campaign.ballots(expected), first);
@@ -513,7 +525,7 @@ mod tests {
             sent += ballots.len();
             for ballot in &ballots {
                 let written = PartitionOutcome::Written(PartitionEpoch(200));
-                campaign.leaderless.outcome(ballot, &written, ms(1), 0.5);
+                campaign.leaderless.note_outcome(ballot, &written, ms(1), 0.5);
             }
         }
         assert_eq!(sent, partitions.len());

@@ -90,7 +90,7 @@ impl Fetched {
 
     #[inline]
     pub fn has_topic_of(&self, other: &Self) -> bool {
-        self.asked.key.0 == other.asked.key.0
+        self.asked.key.topic == other.asked.key.topic
     }
 
     pub fn records(&self) -> Option<&Records> {

@@ -31,7 +31,8 @@ use crate::types::throttle::SharedThrottle;
 const READS_IN_LAG: u32 = 6;
 /// A follower gets an immediate response if more than this many partitions have new offsets, because each change reads them all again.
 const UNANSWERED_MAX: usize = 32;
-/// How long a fetch waits at most for such partitions, also if its `max_wait` is longer. The recovery of a log may take minutes.
+/// How long a fetch waits at most for partitions whose role has not begun, also if its `max_wait` is longer. The recovery of a log may take
+/// minutes.
 const ROLE_TIMEOUT_MAX: Duration = Duration::from_secs(1);
 
 /// What the fetches of a broker share.
@@ -47,6 +48,7 @@ impl Fetches {
         let keys = cx.broker_config();
         let bytes_max = MemoryPool::FetchSessions.of(keys.memory_limit_bytes);
         let sessions = FetchSessions::new(keys.max_incremental_fetch_session_cache_slots, bytes_max);
+
         let leader_throttle = SharedThrottle::default();
         leader_throttle.set_rate(cx.config.send_rate(&Dynamic::default()));
         Arc::new(Self { cx, sessions, leader_throttle })
@@ -165,6 +167,7 @@ impl Fetch<'_> {
                 watch.wake_next();
                 return Vec::new();
             };
+
             let mut fetched: Vec<_> = asked.into_iter().map(Fetched::unread).collect();
             let total_bytes = self.reader().read_all(&mut fetched, Watching::All(&watch)).await;
 
@@ -264,8 +267,7 @@ impl Fetch<'_> {
 /// Marks the partitions that must be read again after a wait: the `changed` ones, and those whose result depends on the ones before them.
 fn mark_outdated(fetched: &mut [Fetched], mut changed: Vec<PartitionKey>) {
     // Indexes are quicker to compare than topics.
-    let order =
-        |one: &PartitionKey, other: &PartitionKey| one.1.cmp(&other.1).then_with(|| one.0.cmp(&other.0));
+let order = |one: &PartitionKey, other: &PartitionKey| one.index.cmp(&other.index).then_with(|| one.topic.cmp(&other.topic));
     changed.sort_unstable_by(order);
 
     for one in fetched {

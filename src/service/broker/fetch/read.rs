@@ -90,12 +90,12 @@ impl<'a> Reader<'a> {
 
         for partitions in fetched.chunk_by_mut(Fetched::has_topic_of) {
             let Some(first) = partitions.iter().find(|one| one.is_outdated) else { continue };
-            if self.params.permissions.is_some_and(|permissions| !may_read(permissions, &first.asked.key.0)) {
+            if self.params.permissions.is_some_and(|permissions| !may_read(permissions, &first.asked.key.topic)) {
                 partitions.iter_mut().for_each(|one| one.fail(ErrorCode::TopicAuthorizationFailed.into()));
                 continue;
             }
 
-            let topic = topic_in(&topics, &first.asked.key.0).map(Arc::as_ref);
+            let topic = topic_in(&topics, &first.asked.key.topic).map(Arc::as_ref);
             let mut rest = partitions.iter_mut();
             while let Some((one, partition, step)) = self.next_unfinished(topic, &mut rest, watching) {
                 if let Err(error) = self.finish(partition, one, step).await {
@@ -114,7 +114,7 @@ impl<'a> Reader<'a> {
         watching: Watching<'_>,
     ) -> Option<(&'f mut Fetched, &'t Arc<Partition>, Step)> {
         for one in partitions.filter(|one| one.is_outdated) {
-            let Some(partition) = topic.and_then(|topic| topic.partition(one.asked.key.1)) else {
+            let Some(partition) = topic.and_then(|topic| topic.partition(one.asked.key.index)) else {
                 one.fail(why_missing(&self.fetches.cx, &one.asked.key));
                 continue;
             };
@@ -211,12 +211,12 @@ impl<'a> Reader<'a> {
         } else {
             partition.check_leader(known_epoch).map(|_| Source::Leader)
         };
-        source.map_err(|error| self.with_leader(error, partition))
+        source.map_err(|error| self.with_current_leader(error, partition))
     }
 
     /// Adds the leader to the error of a client with an old epoch (KIP-951).
     #[cold]
-    fn with_leader(&self, error: PartitionError, partition: &Partition) -> FetchError {
+    fn with_current_leader(&self, error: PartitionError, partition: &Partition) -> FetchError {
         let mut error = FetchError::from(error);
         if error.code == ErrorCode::FencedLeaderEpoch {
             error.leader = match partition.role() {
@@ -251,7 +251,7 @@ impl<'a> Reader<'a> {
         let diverging = match self.params.follower {
             Some(follower) => partition
                 .fetched_by_follower(follower, position, asked.log_start, asked.current_leader_epoch)
-                .map_err(|error| self.with_leader(error, partition))?,
+                .map_err(|error| self.with_current_leader(error, partition))?,
             // Records above a follower's high watermark may still be truncated: they do not prove a divergence.
             None if source != Source::Leader && from > log.high_watermark() => None,
             None => follower::divergence(log.as_ref(), position),
@@ -261,9 +261,9 @@ impl<'a> Reader<'a> {
         }
 
         match self.params.near {
-            Some((place, image)) if from >= log.log_start_offset() => {
-                Ok(partition.nearest(image, place, from).map(Content::Nearest))
-            }
+Some((client, image)) if from >= log.log_start_offset() => {
+Ok(partition.nearest(image, client, from).map(Content::Nearest))
+}
             _ => Ok(None),
         }
     }
@@ -386,12 +386,12 @@ fn topic_in<'t>(topics: &'t TopicTable, key: &TopicKey) -> Option<&'t Arc<Topic>
 
 pub(in crate::broker) fn find(cx: &BrokerContext, key: &PartitionKey) -> Result<Arc<Partition>, FetchError> {
     let topics = cx.partitions.table();
-    let partition = topic_in(&topics, &key.0).and_then(|topic| topic.partition(key.1));
+    let partition = topic_in(&topics, &key.topic).and_then(|topic| topic.partition(key.index));
     partition.cloned().ok_or_else(|| why_missing(cx, key))
 }
 
 /// The error for a partition that this broker does not hold.
-fn why_missing(cx: &BrokerContext, (topic, index): &PartitionKey) -> FetchError {
+fn why_missing(cx: &BrokerContext, PartitionKey { topic, index }: &PartitionKey) -> FetchError {
     let not_leader = match topic {
         TopicKey::Name(name) => cx.not_leader_error(name, *index),
         TopicKey::Id(id) if cx.image().topic_by_id(*id).is_none() => return ErrorCode::UnknownTopicId.into(),
@@ -411,15 +411,18 @@ pub(in crate::broker) async fn read_with_aborted(
     loop {
         let seen = log.segments_version();
         let read = log.read(from, options).await;
+
         // ORDER: after the local read, which an eviction may overtake (rule R4).
         if from < log.log_start_offset() && partition.tier().is_some() {
             let (read, aborted) = partition.read_remote(from, options)?;
             return Ok((read, if read_committed { aborted } else { Vec::new() }));
         }
+
         let read = read?;
         if !read_committed || read.size_bytes == 0 {
             return Ok((read, Vec::new()));
         }
+
         let to = read.cursor.map_or(options.end, |cursor| cursor.offset());
         let aborted = log.aborted_transactions(from, to).await?;
         // Otherwise a cleaning may have removed the transactions after their records were read.

@@ -43,7 +43,7 @@ pub enum TransactionalAppendError {
 const NOT_CONFIRMED: TransactionalAppendError =
     TransactionalAppendError::NotConfirmed(ErrorCode::CoordinatorNotAvailable);
 
-type Outcome = Result<AppendInfo, TransactionalAppendError>;
+type TransactionalAppendResult = Result<AppendInfo, TransactionalAppendError>;
 
 impl Transactions {
     /// Appends a batch of a transaction as [`Partition::append_as_leader`] does, after the coordinator's confirmation if it is the first
@@ -55,21 +55,23 @@ impl Transactions {
         from: TransactionalProducer,
         acks: Acks,
         options: AppendOptions,
-    ) -> MaybeFuture<Outcome> {
+) -> MaybeFuture<TransactionalAppendResult> {
         if !partition.has_waiting(from.producer.id) {
             let guard = partition.log().verification_guard(from.producer, partition.role().epoch());
             if let MaybeFuture::Ready(Ok(None)) = guard {
                 return partition.append_as_leader(batch, acks, options).map(|done| Ok(done?));
             }
         }
+
         let transactions = Arc::clone(self);
         let here = Arc::clone(partition);
         let confirm = move || {
             let transactions = Arc::clone(&transactions);
             let partition = Arc::clone(&here);
             let from = from.clone();
-            async move { transactions.confirmed(&partition, &from, options).await }.boxed()
+async move { transactions.verify_with_coordinator(&partition, &from, options).await }.boxed()
         };
+
         partition.append_in_order(batch, acks, confirm).map(|appended| match appended {
             // A marker or a new leader epoch came since the confirmation: the producer must try again.
             Err(TransactionalAppendError::Partition(PartitionError::Append(
@@ -80,7 +82,7 @@ impl Transactions {
     }
 
     /// The options for an append, with the coordinator's confirmation if one is needed.
-    async fn confirmed(
+async fn verify_with_coordinator(
         &self,
         partition: &Partition,
         from: &TransactionalProducer,
@@ -88,11 +90,13 @@ impl Transactions {
     ) -> Result<AppendOptions, TransactionalAppendError> {
         let guard = partition.log().verification_guard(from.producer, partition.role().epoch());
         let guard = guard.await.map_err(PartitionError::from)?;
+
         let is_checked =
             from.adds_partitions || self.coordinators.transaction.settings().partition_verification_enable;
         if guard.is_some() && is_checked {
             // Checked first, because a partition that is added here and led elsewhere would need a marker for nothing.
             partition.check_leader(None)?;
+
             let mut partitions = Partitions::default();
             partitions.insert(&partition.name().topic.as_str().into(), partition.name().partition);
             let id = from.id.clone();

@@ -5,6 +5,7 @@ pub mod endpoint;
 pub mod in_process;
 pub(super) mod outcome;
 pub(super) mod quotas;
+pub(super) mod leader_hints;
 pub mod refused_batches;
 mod relay;
 pub mod reply;

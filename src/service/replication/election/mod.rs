@@ -122,32 +122,23 @@ pub fn ballot(at: PartitionRef<'_>, me: ReplicaEntry, rules: ElectionRules) -> O
     if !is_leaderless(image, state) || !is_readable(state) || waits_for_logs || !can_lead(image, me, state) {
         return None;
     }
-    let min_isr = members::min_isr_of(rules.min_insync_replicas, state);
-    let (reason, rank) = candidacy(image, state, me, rules.unclean)?;
-    // A member whose broker is not registered leaves the ISR now, as Kafka's controller removes a fenced broker. It joins the ELR if
-    // the remaining ISR is too small.
-    let is_intact_and_registered = |entry: &&ReplicaEntry| {
-        state.replicas.contains(&entry.id) && image.replica_data(**entry) == ReplicaData::Intact
-    };
-    let isr: Vec<ReplicaEntry> = match reason {
-        ElectionReason::InSync => state.isr.iter().filter(is_intact_and_registered).copied().collect(),
-        ElectionReason::Eligible => {
-            let mine = state.elr.iter().filter(|entry| entry.id == me.id);
-            state.isr.iter().filter(is_intact_and_registered).chain(mine).copied().collect()
-        }
-        ElectionReason::LastKnownLeader | ElectionReason::Unclean => vec![me],
-    };
-    let unclean = reason >= ElectionReason::LastKnownLeader;
-    let elr = if unclean { Vec::new() } else { members::next_elr(image, state, &isr, min_isr) };
-    let mut preconditions = vec![Precondition::BrokerEpochCurrent(me)];
-    preconditions.extend(state.leader.map(Precondition::BrokerEpochEnded));
-    if reason == ElectionReason::LastKnownLeader {
-        // Every member may have lost data (rule U1), unless a test's mutation disables a guard.
-        preconditions.extend(members::lost(image, state.isr.iter().chain(&state.elr)));
-    } else if !unclean {
-        preconditions.extend(members::intact(isr.iter().chain(&elr)));
-    }
-    let why = format!("broker {} elected: {}", me.id, describe(reason));
+
+let (reason, rank) = candidacy(image, state, me, rules.unclean)?;
+let unclean = reason >= ElectionReason::LastKnownLeader;
+let isr = isr_after_election(image, state, me, reason);
+let min_isr = members::min_isr_of(rules.min_insync_replicas, state);
+let elr = if unclean { Vec::new() } else { members::next_elr(image, state, &isr, min_isr) };
+
+let mut preconditions = vec![Precondition::BrokerEpochCurrent(me)];
+preconditions.extend(state.leader.map(Precondition::BrokerEpochEnded));
+if reason == ElectionReason::LastKnownLeader {
+// Every member may have lost data (rule U1), unless a test's mutation disables a guard.
+preconditions.extend(members::lost(image, state.isr.iter().chain(&state.elr)));
+} else if !unclean {
+preconditions.extend(members::intact(isr.iter().chain(&elr)));
+}
+
+let why = format!("broker {} elected: {}", me.id, describe(reason));
     let change = at.change(preconditions, |value| {
         value.leader = Some(me);
         value.leader_epoch = state.leader_epoch.next();
@@ -164,6 +155,20 @@ pub fn ballot(at: PartitionRef<'_>, me: ReplicaEntry, rules: ElectionRules) -> O
         value.why = why;
     })?;
     Some(Ballot { change, reason, rank })
+}
+
+/// A member whose broker is not registered leaves the ISR, as Kafka's controller removes a fenced broker. It joins the ELR if the remaining
+/// ISR is too small.
+fn isr_after_election(image: &ClusterImage, state: &PartitionImage, me: ReplicaEntry, reason: ElectionReason) -> Vec<ReplicaEntry> {
+let remaining = state.isr.iter().filter(|entry| {
+state.replicas.contains(&entry.id) && image.replica_data(**entry) == ReplicaData::Intact
+});
+
+match reason {
+ElectionReason::InSync => remaining.copied().collect(),
+ElectionReason::Eligible => remaining.chain(state.elr.iter().filter(|entry| entry.id == me.id)).copied().collect(),
+ElectionReason::LastKnownLeader | ElectionReason::Unclean => vec![me],
+}
 }
 
 const fn describe(reason: ElectionReason) -> &'static str {
@@ -203,6 +208,7 @@ fn candidacy(
     if !accepts_leadership(image, me.id) && members().any(|entry| entry.id != me.id && ready(entry)) {
         return None;
     }
+
     let more_preferred = || state.replicas.iter().copied().take_while(|id| *id != me.id);
     let rank_in = |entries: &[ReplicaEntry]| {
         more_preferred().filter(|id| entries.iter().any(|entry| entry.id == *id && ready(entry))).count()
@@ -214,6 +220,7 @@ fn candidacy(
         let in_sync = state.isr.iter().filter(|entry| ready(entry)).count();
         return Some((ElectionReason::Eligible, in_sync + rank_in(&state.elr)));
     }
+
     let all_may_have_lost_data = members().all(|entry| match image.replica_data(*entry) {
         ReplicaData::MaybeLost => true,
         ReplicaData::BrokerOffline => mutated(Mutation::U1UnknownIgnored),
@@ -223,15 +230,18 @@ fn candidacy(
     if all_may_have_lost_data && last_known == Some(me.id) {
         return Some((ElectionReason::LastKnownLeader, 0));
     }
-    // The last known leader tries first: it has the most records.
-    let tries_first = |id: &BrokerId| {
-        last_known == Some(*id) || (last_known != Some(me.id) && more_preferred().any(|other| other == *id))
-    };
-    // A member that drains or shuts down has all records too: no unclean election while it is registered.
-    ((unclean || mutated(Mutation::U1Unclean)) && !members().any(is_available)).then(|| {
-        let others = state.replicas.iter().filter(|id| **id != me.id && accepts_leadership(image, **id));
-        (ElectionReason::Unclean, others.filter(|id| tries_first(id)).count())
-    })
+
+// A member that drains or shuts down has all records too: no unclean election while it is registered.
+if !(unclean || mutated(Mutation::U1Unclean)) || members().any(is_available) {
+return None;
+}
+
+// The last known leader tries first: it has the most records.
+let tries_first = |id: &BrokerId| {
+last_known == Some(*id) || (last_known != Some(me.id) && more_preferred().any(|other| other == *id))
+};
+let others = state.replicas.iter().filter(|id| **id != me.id && accepts_leadership(image, **id));
+Some((ElectionReason::Unclean, others.filter(|id| tries_first(id)).count()))
 }
 
 /// The replica that can take over the leadership from `from` now: in the ISR, registered, accepting leaderships; the first one in
@@ -311,6 +321,7 @@ fn transfer(at: PartitionRef<'_>, transfer: LeaderTransfer<'_>) -> Option<Partit
     let (_, state) = at.found()?;
     let (leader, unchanged) = members::registered(image.brokers.get(&to)?);
     let min_isr = members::min_isr_of(min_insync_replicas, state);
+
     let remains = |entry: &&ReplicaEntry| {
         Some(entry.id) != leaving
             && state.replicas.contains(&entry.id)
@@ -319,9 +330,11 @@ fn transfer(at: PartitionRef<'_>, transfer: LeaderTransfer<'_>) -> Option<Partit
     let joining = state.elr.iter().filter(|entry| entry.id == to);
     let isr: Vec<ReplicaEntry> = state.isr.iter().chain(joining).filter(remains).copied().collect();
     let elr = members::next_elr(image, state, &isr, min_isr);
+
     let mut preconditions = vec![unchanged];
     preconditions.extend(members::sender(sender));
     preconditions.extend(members::intact(isr.iter().chain(&elr)));
+
     at.change(preconditions, |value| {
         value.leader = Some(leader);
         value.leader_epoch = state.leader_epoch.next();

@@ -26,6 +26,7 @@ impl Partition {
     pub(super) fn appended(&self, log_end: Offset, size_bytes: usize) {
         let bytes = i64::try_from(size_bytes).unwrap_or(i64::MAX);
         self.uncommitted_bytes.fetch_add(bytes, Ordering::AcqRel);
+
         let mut active = self.active.lock();
         match &mut *active {
             ActiveRole::Single => self.commit(log_end),
@@ -51,6 +52,7 @@ impl Partition {
         if after == before {
             return;
         }
+
         self.commit(after);
         // A waiting follower gets it with its next response, or immediately if it serves consumers.
         self.watches.offsets_changed(leader.rules.followers_serve);
@@ -93,16 +95,17 @@ impl Partition {
         options: AppendOptions,
     ) -> MaybeFuture<Appended> {
         let batch = batch.into();
+
         if !self.has_waiting(producer_of(&batch))
             && let Some((appended, epoch)) = self.append_in(None, batch.clone(), acks, options)
         {
-            return self.acknowledged(appended, epoch, acks);
+            return self.wait_for_acks(appended, epoch, acks);
         }
         self.append_in_order(batch, acks, move || Box::pin(ready(Ok(options))))
     }
 
     /// Waits for the acknowledgement of records that were appended in `epoch`.
-    pub(super) fn acknowledged(
+    pub(super) fn wait_for_acks(
         self: &Arc<Self>,
         appended: MaybeFuture<Appended>,
         epoch: LeaderEpoch,
@@ -113,6 +116,7 @@ impl Partition {
         {
             return appended;
         }
+
         let this = Arc::clone(self);
         // The caller may poll the results of several partitions one after the other, but their timeouts must run concurrently.
         let since = self.clock.elapsed();
@@ -123,11 +127,12 @@ impl Partition {
                     biased;
                     appended = appended => appended?,
                     // An append to a disk that hangs does not end, but the new leader can take the records.
-                    error = this.once(|| this.check_leader(Some(epoch)).err()) => return Err(this.producer_error(error)),
+                    error = this.wait_until(|| this.check_leader(Some(epoch)).err()) => return Err(this.producer_error(error)),
                 },
             };
+
             let end = info.last_offset.advance(1);
-            let committed = this.once(|| this.is_committed(end, epoch, true));
+            let committed = this.wait_until(|| this.check_committed(end, epoch, true));
             let left = within.saturating_sub(this.clock.elapsed().saturating_sub(since));
             match tokio::time::timeout(left, committed).await {
                 Ok(committed) => committed.map(|()| info).map_err(|error| this.producer_error(error)),
@@ -164,6 +169,7 @@ impl Partition {
         if let Some(appended) = attempt(self) {
             return appended;
         }
+
         // The role also begins again within an epoch, when the partition gets its second replica.
         let this = Arc::clone(self);
         MaybeFuture::Pending(Box::pin(async move {
@@ -192,6 +198,7 @@ impl Partition {
             ActiveRole::Leader(leader) => self.check_replicas(leader, acks).map(|()| true),
             ActiveRole::Starting(_) | ActiveRole::Follower { .. } => Ok(false),
         });
+
         let appended = match allowed {
             // The lock of the role is held until the log has queued the records: no append of an old epoch can follow the end of the
             // leadership (rule L11).
@@ -216,12 +223,14 @@ impl Partition {
                 return Err(self.not_leader(&Role::Leader { epoch: leader.epoch }));
             }
         }
+
         if acks.all_within.is_none() {
             if leader.refuses_unreplicated_writes() {
                 return Err(self.not_leader(&Role::Leader { epoch: leader.epoch }));
             }
             self.has_unreplicated_writes.store(true, Ordering::Relaxed);
         }
+
         if acks.all_within.is_some() && !leader.has_min_isr() {
             return Err(PartitionError::NotEnoughReplicas {
                 partition: self.name.clone(),
@@ -241,17 +250,18 @@ impl Partition {
         end: Offset,
         epoch: LeaderEpoch,
     ) -> MaybeFuture<Result<(), PartitionError>> {
-        if let Some(done) = self.is_committed(end, epoch, false) {
+        if let Some(done) = self.check_committed(end, epoch, false) {
             return MaybeFuture::Ready(done);
         }
+
         let partition = Arc::clone(self);
         MaybeFuture::Pending(Box::pin(async move {
-            partition.once(|| partition.is_committed(end, epoch, false)).await
+            partition.wait_until(|| partition.check_committed(end, epoch, false)).await
         }))
     }
 
     /// Repeats `check` after each change of the high watermark, the role or a follower's log start, until it returns a value.
-    pub(super) async fn once<T>(&self, check: impl Fn() -> Option<T>) -> T {
+    pub(super) async fn wait_until<T>(&self, check: impl Fn() -> Option<T>) -> T {
         loop {
             // ORDER: before the check. It completes after every `notify_waiters` from here on, so no change is missed.
             let changed = self.committed.notified();
@@ -262,11 +272,11 @@ impl Partition {
         }
     }
 
-    fn is_committed(
+    fn check_committed(
         &self,
         end: Offset,
         epoch: LeaderEpoch,
-        min_isr: bool,
+needs_min_isr: bool,
     ) -> Option<Result<(), PartitionError>> {
         // Role and high watermark must belong together: in another epoch, another record may have the same offset (rule L11).
         let assigned = self.assigned.read();
@@ -275,21 +285,20 @@ impl Partition {
         {
             return Some(Err(error));
         }
+
         if self.log.high_watermark() < end {
             return None;
         }
-        let enough = !min_isr || self.has_min_isr();
-        Some(if enough {
-            Ok(())
-        } else {
-            Err(PartitionError::NotEnoughReplicasAfterAppend { partition: self.name.clone() })
-        })
+if needs_min_isr && !self.has_min_isr() {
+return Some(Err(PartitionError::NotEnoughReplicasAfterAppend { partition: self.name.clone() }));
+}
+Some(Ok(()))
     }
 
     /// Waits until all registered replicas have deleted the records before `before`, at most for `timeout`. Returns their lowest log start;
     /// `None` after the timeout.
     pub async fn deleted_everywhere(&self, before: Offset, timeout: Duration) -> Option<Offset> {
-        let deleted = self.once(|| {
+        let deleted = self.wait_until(|| {
             let own = self.log.log_start_offset();
             let low_watermark = self.with_leader(|leader| leader.low_watermark(own)).unwrap_or(own);
             if low_watermark < before {
@@ -322,14 +331,17 @@ impl Partition {
         let assigned = self.assigned.read();
         let checked_epoch = if mutated(Mutation::L8NoEpochCheck) { None } else { current_leader_epoch };
         self.check_leader_in(&assigned, checked_epoch)?;
+
         if let Some(diverging) = follower::divergence(self.log.as_ref(), position) {
             return Ok(Some(diverging));
         }
+
         let start = self.log.log_start_offset();
         let end = self.log.log_end_offset();
         if position.offset < start || position.offset > end {
             return Err(ReadError::OffsetOutOfRange { offset: position.offset.get(), start, end }.into());
         }
+
         let mut active = self.active.lock();
         let ActiveRole::Leader(leader) = &mut *active else {
             // A single replica has no followers, and a role that has not begun accepts none.
@@ -338,10 +350,11 @@ impl Partition {
         if !leader.has_in_isr(from.id) && follower::begins_too_late(position, start) {
             return Err(ReadError::OffsetOutOfRange { offset: position.offset.get(), start, end }.into());
         }
-        if current_leader_epoch.is_none() && checked {
+if current_leader_epoch.is_none() && !mutated(Mutation::L8NoEpochCheck) {
             // Without an epoch the request may belong to another one (rule L3): it gets records, but its position is not counted.
             return Ok(None);
         }
+
         if leader.fetched(from, position.offset, self.clock.elapsed())? {
             if leader.begins_at(from.id, log_start) {
                 self.committed.notify_waiters();

@@ -14,7 +14,7 @@ use crate::types::ProducerId;
 /// The appends that wait, by producer. Those of one producer are stored one after another, in the order in which they arrived.
 #[derive(Debug, Default)]
 pub(super) struct WaitingAppends {
-    lines: Mutex<HashMap<ProducerId, ProducerQueue>>,
+    queues: Mutex<HashMap<ProducerId, ProducerQueue>>,
     /// The number of appends. While it is 0, nothing is locked.
     count: AtomicUsize,
 }
@@ -32,26 +32,28 @@ struct ProducerQueue {
 impl WaitingAppends {
     /// Whether an append of this producer waits. A later one must then wait too.
     pub fn has(&self, producer: ProducerId) -> bool {
-        self.count.load(Ordering::Acquire) > 0 && self.lines.lock().contains_key(&producer)
+        self.count.load(Ordering::Acquire) > 0 && self.queues.lock().contains_key(&producer)
     }
 
     /// Adds an append to the end of this producer's queue.
     pub fn join(self: &Arc<Self>, producer: ProducerId) -> AppendPermit {
         let (done, next) = oneshot::channel();
-        let mut lines = self.lines.lock();
+        let mut queues = self.queues.lock();
         self.count.fetch_add(1, Ordering::AcqRel);
-        let line = lines.entry(producer).or_default();
-        line.count += 1;
-        let before = line.last.replace(next);
+
+        let queue = queues.entry(producer).or_default();
+        queue.count += 1;
+        let before = queue.last.replace(next);
+
         let appends = Arc::clone(self);
-        let cancelled = line.cancelled.clone();
-        AppendPermit { appends, producer, before, failed_before: line.failed, cancelled, _done: done }
+        let cancelled = queue.cancelled.clone();
+        AppendPermit { appends, producer, before, failed_before: queue.failed, cancelled, _done: done }
     }
 
     /// Fails all appends that wait. Later ones do not wait for them.
     pub fn cancel(&self) {
-        let mut lines = self.lines.lock();
-        lines.drain().for_each(|(_, line)| line.cancelled.cancel());
+        let mut queues = self.queues.lock();
+        queues.drain().for_each(|(_, queue)| queue.cancelled.cancel());
         self.count.store(0, Ordering::Release);
     }
 }
@@ -86,30 +88,31 @@ impl AppendPermit {
 
     /// Notes that this append failed: those that wait behind it now must not be stored without it.
     pub fn fail(&self) {
-        let mut lines = self.appends.lines.lock();
+        let mut queues = self.appends.queues.lock();
         if !self.cancelled.is_cancelled()
-            && let Some(line) = lines.get_mut(&self.producer)
+            && let Some(queue) = queues.get_mut(&self.producer)
         {
-            line.failed += 1;
+            queue.failed += 1;
         }
     }
 
     /// Whether an append before this one has failed since this one joined.
     pub fn follows_failure(&self) -> bool {
-        self.appends.lines.lock().get(&self.producer).is_some_and(|line| line.failed != self.failed_before)
+        self.appends.queues.lock().get(&self.producer).is_some_and(|queue| queue.failed != self.failed_before)
     }
 }
 
 impl Drop for AppendPermit {
     fn drop(&mut self) {
-        let mut lines = self.appends.lines.lock();
+        let mut queues = self.appends.queues.lock();
         if self.cancelled.is_cancelled() {
             return;
         }
-        if let Some(line) = lines.get_mut(&self.producer) {
-            line.count -= 1;
-            if line.count == 0 {
-                lines.remove(&self.producer);
+
+        if let Some(queue) = queues.get_mut(&self.producer) {
+            queue.count -= 1;
+            if queue.count == 0 {
+                queues.remove(&self.producer);
             }
         }
         self.appends.count.fetch_sub(1, Ordering::AcqRel);
@@ -144,6 +147,6 @@ mod tests {
         third.acquire().await;
         assert!(!third.follows_failure());
         drop((third, other));
-        assert!(!appends.has(producer) && appends.lines.lock().is_empty());
+        assert!(!appends.has(producer) && appends.queues.lock().is_empty());
     }
 }

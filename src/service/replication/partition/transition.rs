@@ -91,7 +91,7 @@ impl Partition {
                 biased;
                 () = permit.cancelled() => Err(this.role_not_ready().into()),
                 // The append may hang forever, but the new leader can take the records.
-                error = this.once(|| this.check_leader(None).err()) => Err(error.into()),
+                error = this.wait_until(|| this.check_leader(None).err()) => Err(error.into()),
                 appended = this.append_now(&permit, arrived, batch, acks, confirm) => appended,
             };
             let appended = appended.inspect_err(|_| permit.fail());
@@ -130,7 +130,7 @@ impl Partition {
                 )) if !is_repeated => {
                     is_repeated = true;
                 }
-                Some((appended, epoch)) => return Ok(self.acknowledged(appended, epoch, acks)),
+                Some((appended, epoch)) => return Ok(self.wait_for_acks(appended, epoch, acks)),
                 // The role has changed.
                 None => {}
             }

@@ -88,7 +88,7 @@ impl ConnectionTask {
 
     /// After a failure, the connection is closed with the response.
     fn login_deadline(&self) -> Option<Duration> {
-        let login = &self.about.login;
+        let login = &self.connection.login;
         (!login.is_authenticated() && !login.has_failed()).then_some(self.login_deadline)
     }
 

@@ -128,7 +128,7 @@ pub(super) struct ConnectionTask {
     stream: Stream,
     /// TLS may hold written data that the socket has not accepted.
     needs_flush: bool,
-    about: Arc<Connection>,
+    connection: Arc<Connection>,
     /// The time by which the client must have authenticated.
     login_deadline: Duration,
     phase: Phase,
@@ -158,7 +158,7 @@ impl ConnectionTask {
     pub(super) fn new(
         shared: Arc<ServerState>,
         stream: Stream,
-        about: Arc<Connection>,
+        connection: Arc<Connection>,
         address: FromAddress,
         placement: Placement,
     ) -> Self {
@@ -170,7 +170,7 @@ impl ConnectionTask {
             shared,
             stream,
             needs_flush: false,
-            about,
+            connection,
             login_deadline: now + IDENTIFIED_WITHIN,
             phase: Phase::Open,
             reader: FrameReader::new(),
@@ -193,6 +193,7 @@ impl ConnectionTask {
         if self.shared.is_stopping() {
             self.drain(CloseEvent::quiet(CloseLabel::Shutdown), self.shared.grace());
         }
+
         if let NextRequest::Arriving(incoming @ Incoming { is_paused: true, .. }) = &mut self.next {
             incoming.since = self.now;
         }
@@ -207,7 +208,7 @@ impl ConnectionTask {
         let result = self.poll_work(cx, &mut budget);
         if result.is_pending() {
             self.placement.note_poll(&budget, begun, self.shared.options.clock.elapsed());
-            self.reader.rest();
+            self.reader.release_unused_memory();
             self.unread.set(self.unread_since.map_or(0, |_| self.pipeline.memory_bytes()));
             self.alarm.set(cx, self.now, self.next_deadline());
         }
@@ -220,13 +221,15 @@ impl ConnectionTask {
             if let NextRequest::Arriving(incoming) = &mut self.next {
                 incoming.is_paused = !matches!(stopped, Stopped::NeedsBytes | Stopped::Yielded);
             }
+
             match self.pipeline.poll_responses(cx) {
-                Ok(frames_bytes) => self.frame_done(frames_bytes),
+                Ok(frames_bytes) => self.release_frames(frames_bytes),
                 Err(panicked) => return Poll::Ready(CloseEvent::panicked(&panicked)),
             }
             if let Some(reason) = self.pipeline.take_closing() {
                 self.drain(CloseEvent::asked_by_handler(&reason), HALF_CLOSED_GRACE);
             }
+
             let written = match self.write(cx, budget) {
                 Ok(written) => written,
                 Err(_) => return Poll::Ready(CloseEvent::quiet(CloseLabel::Network)),
@@ -235,6 +238,7 @@ impl ConnectionTask {
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }
+
             match &self.phase {
                 Phase::Open => {}
                 Phase::Draining { .. } if !self.pipeline.is_empty() || self.needs_flush => {
@@ -242,6 +246,7 @@ impl ConnectionTask {
                 }
                 Phase::Draining { .. } | Phase::Lingering { .. } => return self.poll_end(cx),
             }
+
             match stopped {
                 Stopped::Full if !self.is_full() => continue,
                 Stopped::Waits if self.may_start() => continue,
@@ -252,6 +257,7 @@ impl ConnectionTask {
                 Stopped::NeedsBytes if self.is_muted() => return Poll::Pending,
                 Stopped::NeedsBytes => {}
             }
+
             match self.poll_receive(cx) {
                 Poll::Pending => return Poll::Pending,
                 Poll::Ready(Ok(0)) => self.drain(CloseEvent::quiet(CloseLabel::Client), HALF_CLOSED_GRACE),
@@ -306,6 +312,7 @@ impl ConnectionTask {
             if self.is_muted() {
                 return Stopped::Muted;
             }
+
             if matches!(self.next, NextRequest::Arrived(_))
                 && let NextRequest::Arrived(request) = std::mem::replace(&mut self.next, NextRequest::Unknown)
             {
@@ -313,10 +320,12 @@ impl ConnectionTask {
                 self.start(request);
                 continue;
             }
+
             let Some(length) = self.next_length() else { return Stopped::NeedsBytes };
             if self.reader.arrived(length) == length && self.poll_memory(cx, length).is_pending() {
                 return Stopped::NoMemory;
             }
+
             let Some(frame) = self.reader.take(length) else { return Stopped::NeedsBytes };
             let concurrency = self.shared.service.concurrency(&frame);
             let memory =
@@ -340,15 +349,17 @@ impl ConnectionTask {
         if let Some(incoming) = self.incoming() {
             return Some(incoming.length);
         }
+
         let prefix = self.reader.prefix()?;
         let mut length_max = self.shared.options.request_bytes_max;
-        if !self.about.login.is_authenticated() {
+        if !self.connection.login.is_authenticated() {
             length_max = length_max.min(LOGIN_BYTES_MAX);
         }
         // A token without a header may be a short password.
-        let length_min = if self.about.login.has_bare_tokens() { 1 } else { REQUEST_BYTES_MIN };
+        let length_min = if self.connection.login.has_bare_tokens() { 1 } else { REQUEST_BYTES_MIN };
         let lengths = length_min..=length_max;
         let budget = self.shared.budget.frame_bytes_max();
+
         match frame_length(prefix, self.is_first_frame, lengths, budget) {
             Ok(length) => {
                 let incoming = Incoming { length, since: self.now, is_paused: false, memory: None };
@@ -369,6 +380,7 @@ impl ConnectionTask {
         if incoming.memory.is_none() && self.frames_bytes + length <= OWN_BYTES {
             return Poll::Ready(());
         }
+
         let new = || FrameMemory::new(&self.shared.budget, self.reader.api_key(), length);
         incoming.memory.get_or_insert_with(new).poll_whole(cx, length)
     }
@@ -380,10 +392,10 @@ impl ConnectionTask {
         self.placement.carries_records |= concurrency != Concurrency::Exclusive;
 
         let service = &self.shared.service;
-        let about = &self.about;
-        match std::panic::catch_unwind(AssertUnwindSafe(|| service.call(about, frame))) {
+        let connection = &self.connection;
+        match std::panic::catch_unwind(AssertUnwindSafe(|| service.call(connection, frame))) {
             Ok(Reply::Ready(Ok(response))) => {
-                self.frame_done(bytes);
+                self.release_frames(bytes);
                 self.pipeline.push_ready(api_key, self.now, response);
             }
             Ok(Reply::Pending(response)) => {
@@ -391,11 +403,11 @@ impl ConnectionTask {
                 self.pipeline.push_pending(api_key, concurrency, self.now, frame, response);
             }
             Ok(Reply::Ready(Err(reason))) => {
-                self.frame_done(bytes);
+                self.release_frames(bytes);
                 self.drain(CloseEvent::asked_by_handler(&reason), HALF_CLOSED_GRACE);
             }
             Err(payload) => {
-                self.frame_done(bytes);
+                self.release_frames(bytes);
                 let panicked = Panicked::new(api_key, payload.as_ref());
                 self.drain(CloseEvent::panicked(&panicked), HALF_CLOSED_GRACE);
             }
@@ -403,7 +415,7 @@ impl ConnectionTask {
     }
 
     /// Releases the memory of frames whose responses are ready.
-    fn frame_done(&mut self, bytes: usize) {
+    fn release_frames(&mut self, bytes: usize) {
         self.frames_bytes = self.frames_bytes.saturating_sub(bytes);
     }
 
@@ -411,6 +423,7 @@ impl ConnectionTask {
         if self.pipeline.is_empty() && !self.needs_flush {
             return Ok(Written::All);
         }
+
         let before = budget.sent_bytes;
         let now = self.shared.options.clock.elapsed();
         let mut written = self.pipeline.poll_write(cx, &mut self.stream, now, &mut budget.sent_bytes)?;
@@ -421,11 +434,13 @@ impl ConnectionTask {
                 Poll::Pending => written = Written::Blocked,
             }
         }
+
         if budget.sent_bytes < before {
             self.sent_anything = true;
             self.last_traffic = now;
             self.unread_since = None;
         }
+
         match written {
             Written::Blocked => self.unread_since = self.unread_since.or(Some(now)),
             Written::All => self.unread_since = None,
@@ -441,6 +456,7 @@ impl ConnectionTask {
         let Some((arrived, length)) = self.reader.large() else {
             return self.reader.poll_receive(cx, &mut self.stream, usize::MAX);
         };
+
         // Reserve no memory for an announced length before data arrives.
         ready!(stream::poll_read_ready(&mut self.stream, cx))?;
         let NextRequest::Arriving(incoming) = &mut self.next else { return Poll::Pending };
@@ -450,6 +466,7 @@ impl ConnectionTask {
             incoming.is_paused = true;
             return Poll::Pending;
         };
+
         let received = self.reader.poll_receive(cx, &mut self.stream, room);
         memory.received(self.reader.arrived(length));
         received
@@ -475,6 +492,7 @@ impl ConnectionTask {
             }
             self.phase = Phase::Lingering { ending, deadline: self.now + LINGER };
         }
+
         let Phase::Lingering { ending, .. } = &self.phase else { return Poll::Pending };
         let mut scrap = [0; 4096];
         loop {

@@ -297,7 +297,7 @@ impl Control {
         };
         let end = bad.size_bytes();
         let opened = log.retry(|| bad.map(end, end));
-        let checked = opened.and_then(|_| log.satisfy(BlockingIo::Check(Arc::clone(bad), 0..end)));
+        let checked = opened.and_then(|_| log.provide(BlockingIo::Check(Arc::clone(bad), 0..end)));
         if let Err(error) = checked {
             debug!(partition = %log.partition(), %error, "a segment cannot be checked");
         }

@@ -135,7 +135,7 @@ fn check_stride(log: &Log, segment: &Arc<Segment>, from: u32) -> Result<u32, Rea
         Err(ReadError::Damaged { .. }) => end_position,
         Err(error) => return Err(error),
     };
-    log.satisfy(BlockingIo::Check(Arc::clone(segment), from..end))?;
+    log.provide(BlockingIo::Check(Arc::clone(segment), from..end))?;
     Ok(end)
 }
 

@@ -62,7 +62,7 @@ pub struct AppendInfo {
 }
 
 /// The outcome of an append attempt that does not wait for a disk.
-pub(in crate::log) enum Outcome {
+pub(in crate::log) enum AppendAttempt {
     Done(Result<AppendInfo, AppendError>),
     /// The segment must be extended or rolled first: [`Writer::make_room`].
     NoRoom,
@@ -78,23 +78,25 @@ impl Writer {
         options: AppendOptions,
         now: Millis,
         config: &TopicConfig,
-    ) -> Outcome {
+    ) -> AppendAttempt {
         if let Some(latest) = log.latest_epoch().filter(|latest| epoch < *latest) {
-            return Outcome::Done(Err(AppendError::StaleLeaderEpoch { latest, got: epoch }));
+            return AppendAttempt::Done(Err(AppendError::StaleLeaderEpoch { latest, got: epoch }));
         }
         match self.producers.admit(&batch.header, batch.body(), epoch, options) {
             Ok(None) => {}
-            Ok(Some(stored)) => return Outcome::Done(Ok(duplicate(log, stored, config))),
-            Err(error) => return Outcome::Done(Err(error)),
+Ok(Some(stored)) => return AppendAttempt::Done(Ok(info_of_duplicate(log, stored, config))),
+            Err(error) => return AppendAttempt::Done(Err(error)),
         }
+
         let size = batch.batch.len();
         batch.header.base_offset = self.end.offset;
         if !self.has_room(&batch.header, size, now, config) {
-            return Outcome::NoRoom;
+            return AppendAttempt::NoRoom;
         }
+
         batch.header.partition_leader_epoch = epoch.get();
         let head = batch.header.to_bytes();
-        Outcome::Done(self.write(log, &batch.header, &head, batch.body(), config).map(|()| AppendInfo {
+        AppendAttempt::Done(self.write(log, &batch.header, &head, batch.body(), config).map(|()| AppendInfo {
             first_offset: offset(batch.header.base_offset),
             last_offset: offset(batch.header.last_offset()),
             log_append_time_ms: batch.log_append_time,
@@ -135,6 +137,7 @@ impl Writer {
         } else {
             self.write_large(log, head, body, position)
         };
+
         if let Err(error) = written {
             let error = log.log_dir().write_error("append", error);
             if !matches!(error, Unusable::Offline { .. }) {
@@ -144,6 +147,7 @@ impl Writer {
             log.note_not_written(Attempt::Append(*header, size), &error);
             return Err(error.into());
         }
+
         let marker = if header.is_control() { EndMarker::read(header, body) } else { None };
         self.record(log, header, marker, config);
         Ok(())
@@ -166,16 +170,19 @@ impl Writer {
         if log.latest_epoch().is_none_or(|latest| epoch > latest) {
             log.assign_epoch(epoch, header.base_offset);
         }
+
         if header.has_producer_id()
             && let Some(change) = self.producers.record(header, marker, log.log_dir().clock.latest_ms())
             && let Some(aborted) = log.change_transactions(change)
         {
             self.segment.add_aborted(aborted);
         }
+
         if let Some((entry, time)) = self.end.add(header, config.index_interval_bytes) {
             self.segment.add_index_entries(entry, time);
         }
         self.segment.set_largest_timestamp(self.end.largest.0);
+
         let size = header.size_bytes();
         log.size_bytes.fetch_add(size as u64, Ordering::Relaxed);
         self.segment.publish(self.end.offset, self.end.position);
@@ -187,17 +194,20 @@ impl Writer {
         if self.end.position == 0 {
             return false;
         }
-        let full = self.end.position as usize + size > config.segment_bytes as usize;
-        let waited = match self.end.first_timestamp {
-            Some(first) if first >= 0 => header.max_timestamp.saturating_sub(first),
-            _ => now.saturating_sub(self.created_ms),
-        };
-        let entries_max = config.segment_index_bytes / 12;
-        let last = header.last_offset();
-        full || waited > config.roll_ms().saturating_sub(self.jitter_ms)
-            || self.end.index_entries >= config.segment_index_bytes / 8
-            || self.end.time_entries >= entries_max
-            || last - self.segment.base_offset() > i64::from(i32::MAX)
+
+let is_full = self.end.position as usize + size > config.segment_bytes as usize;
+let age_ms = match self.end.first_timestamp {
+Some(first) if first >= 0 => header.max_timestamp.saturating_sub(first),
+_ => now.saturating_sub(self.created_ms),
+};
+let is_old = age_ms > config.roll_ms().saturating_sub(self.jitter_ms);
+let index_bytes_max = config.segment_index_bytes as usize;
+let has_full_index = self.end.index_entries as usize >= index_bytes_max / index::OFFSET_ENTRY_BYTES
+|| self.end.time_entries as usize >= index_bytes_max / index::TIME_ENTRY_BYTES;
+// An index stores offsets relative to the segment's base, in 32 bits.
+let is_beyond_index = header.last_offset() - self.segment.base_offset() > i64::from(i32::MAX);
+
+is_full || is_old || has_full_index || is_beyond_index
     }
 
     /// Rolls or extends the active segment, if the batch does not fit. Waits for the disk then.
@@ -225,6 +235,7 @@ impl Writer {
             log.log_dir().check_space(0)?;
             self.roll(log, config)?;
         }
+
         let position = self.end.position;
         let need = u32::try_from(size).unwrap_or(u32::MAX);
         if position.saturating_add(need) > self.segment.file_bytes() {
@@ -235,6 +246,7 @@ impl Writer {
             let spacious = free >= u64::from(need) + u64::from(ahead);
             let capacity = if spacious { config.segment_bytes.max(least) } else { least };
             let need = if config.preallocate && spacious { capacity - position } else { need };
+
             let reserves = config.preallocate || free < SHORT_OF_SPACE_BYTES;
             self.segment
                 .extend(position, need, capacity, reserves)
@@ -249,6 +261,7 @@ impl Writer {
         if self.end.position == 0 {
             return Ok(());
         }
+
         let error = |error| log.log_dir().write_error("roll", error);
         let base = self.end.offset;
         let path = SegmentFile::Log.path(&log.directory(), base);
@@ -259,12 +272,14 @@ impl Writer {
             let _ = log.log_dir().delete_file_now(&Permit::UNUSED, &path);
             return Err(error(full));
         }
+
         // ORDER: the new file exists before the old one gets its final size, so that an unfinished roll is an empty last segment.
         if let Err(failed) = self.finish_segment(log).and_then(|()| self.write_snapshot(log)) {
             self.segment.unseal();
             let _ = log.log_dir().delete_file_now(&Permit::UNUSED, &path);
             return Err(error(failed));
         }
+
         self.segment = next;
         self.file = file;
         self.end = SegmentEnd::of_empty(base);
@@ -329,7 +344,8 @@ pub(in crate::log) fn jitter_ms(config: &TopicConfig) -> Millis {
     }
 }
 
-fn duplicate(log: &Log, stored: Batch, config: &TopicConfig) -> AppendInfo {
+fn info_of_duplicate(log: &Log, stored: Batch, config: &TopicConfig) -> AppendInfo {
+
     AppendInfo {
         first_offset: offset(stored.first_offset()),
         last_offset: offset(stored.last_offset),

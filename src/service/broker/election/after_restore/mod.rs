@@ -46,7 +46,8 @@ pub async fn run(restore: Arc<AfterRestore>, stop: CancellationToken) {
     let mut pause = None;
     while let Some(image) = images.next(pause).await {
         restore.accept_older_epochs(&image).await;
-        pause = (!restore.settle_restored(&image).await).then_some(PACE);
+let is_settled = restore.settle_restored(&image).await;
+pause = if is_settled { None } else { Some(PACE) };
         images.rest(REST).await;
     }
 }
@@ -78,6 +79,7 @@ impl AfterRestore {
         if image.restored_revision == 0 {
             return Vec::new();
         }
+
         let mut restored = Vec::new();
         for topic in self.restored_topics.lock().of(image) {
             let partitions =
@@ -105,6 +107,7 @@ impl AfterRestore {
         if !self.has_set_logs_aside(image) {
             return false;
         }
+
         let restored = self.restored_partitions(image);
         let has_strays = self.cx.log_dirs.has_renamed_stray(|id| image.topic_by_id(id).is_some());
         let mut added = BTreeSet::new();
@@ -112,6 +115,7 @@ impl AfterRestore {
             let here = Arc::clone(self);
             added = self.cx.log_dirs.on_storage_thread(move || here.give_up_unused_strays()).await;
         }
+
         let mut waiting = Waiting::default();
         if !restored.is_empty() || !added.is_empty() {
             let reports = self.reports(image).await;
@@ -120,6 +124,7 @@ impl AfterRestore {
                 self.add_lost_partitions(image, topic, &reports, &mut waiting).await;
             }
         }
+
         self.cx.health.set(ProblemKind::EtcdRolledBack, waiting.problem(image));
         restored.is_empty() && !has_strays
     }
@@ -152,6 +157,7 @@ impl AfterRestore {
                 }
             }
         }
+
         if !changes.is_empty() {
             let outcomes = self.cx.metadata.change_partitions(changes).await;
             let done = outcomes.iter().filter(|one| matches!(one, PartitionOutcome::Written(_))).count();
@@ -176,6 +182,7 @@ impl AfterRestore {
             waiting.partitions.push((topic.id, from));
             return;
         };
+
         let before = topic.partitions.len();
         let count = before + added.assignment.len();
         match self.cx.metadata.adopt_partitions(topic.id, before, added.assignment, added.leader_epoch).await
@@ -206,6 +213,7 @@ impl AfterRestore {
             if will_be_opened || state.is_some_and(|state| image.is_from_backup(topic, state)) {
                 continue;
             }
+
             if self.cx.log_dirs.extent(&stray).is_ok_and(|extent| extent.end == Offset::ZERO) {
                 // It never had a record. The deletion logs its errors.
                 drop(

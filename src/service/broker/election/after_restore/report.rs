@@ -28,7 +28,7 @@ pub struct LogReports {
 impl LogReports {
     fn add(&mut self, broker: BrokerId, report: RestoredLogs) {
         add_report(&mut self.logs, broker, report.logs);
-        self.complete.extend(report.is_complete.then_some((broker, report.unknown)));
+if report.is_complete { self.complete.insert(broker, report.unknown); }
     }
 
     /// What the brokers report about one partition.
@@ -39,9 +39,10 @@ impl LogReports {
         let sure = self.complete.iter().filter(|(broker, _)| is_sure(*broker));
         let knowing = sure.filter(|(_, unknown)| !unknown.contains(&partition));
         let mut logs: ComparedLogs = knowing.map(|(broker, _)| (*broker, ComparedLog::NONE)).collect();
+
         // A replica of the backup may be on a broker that has been removed since.
-        let replicas =
-            image.partition(partition.0, partition.1).into_iter().flat_map(|state| &state.replicas);
+let (topic, index) = partition;
+let replicas = image.partition(topic, index).into_iter().flat_map(|state| &state.replicas);
         logs.extend(replicas.filter(|id| !image.knows(**id)).map(|id| (*id, ComparedLog::NONE)));
         logs.extend(self.logs.get(&partition).into_iter().flatten());
         logs
@@ -68,9 +69,11 @@ impl AfterRestore {
         if self.cx.metadata.is_fenced() || !self.has_set_logs_aside(&image) {
             return None;
         }
+
         let is_complete = self.cx.log_dirs.directories().iter().all(|directory| directory.failed.is_none());
         let mut report =
             RestoredLogs { restore: image.position().restore(), is_complete, ..RestoredLogs::default() };
+
         let mut logs = self.logs_of_replicas(&image);
         let strays = self.renamed_strays().into_iter();
         for (partition, stray) in strays.filter(|((id, _), _)| image.topic_by_id(*id).is_some()) {
@@ -84,6 +87,7 @@ impl AfterRestore {
             };
             logs.insert(partition, log);
         }
+
         for (partition, log) in logs {
             match log {
                 Some(log) => report.logs.push(restored_log(partition, log)),
@@ -114,6 +118,7 @@ impl AfterRestore {
         let here = Arc::clone(self);
         let own = self.cx.log_dirs.on_storage_thread(move || here.report_logs()).await;
         let others = self.peers.lists_of_others(&RESTORED_LOGS).await;
+
         let mut reports = LogReports::default();
         for (broker, list) in others.into_iter().chain([(self.cx.id(), Ok(vec![own]))]) {
             match list.map(|mut list| list.pop()) {
@@ -125,6 +130,7 @@ impl AfterRestore {
                 Err(why) => debug!(why, "elections after the restore of etcd wait for a broker"),
             }
         }
+
         if !reports.of_earlier_versions.is_empty() {
             self.add_earlier_versions(image, &mut reports).await;
         }
@@ -136,8 +142,12 @@ impl AfterRestore {
         let mut strays: BTreeMap<_, _> = self.peers.lists_of_others(&STRAYS).await.into_iter().collect();
         let mut replicas = self.peers.lists_of_others(&RESTORED_REPLICAS).await;
         replicas.retain(|(broker, _)| reports.of_earlier_versions.contains(broker));
+
         for (broker, replicas) in replicas {
-            let (Ok(replicas), Some(Ok(strays))) = (replicas, strays.remove(&broker)) else { continue };
+let Ok(replicas) = replicas else { continue };
+let Some(Ok(strays)) = strays.remove(&broker) else { continue };
+
+
             let mut unknown: BTreeSet<_> = self.restored_replicas(image, broker).collect();
             let strays = strays.iter().filter_map(|stray| {
                 let partition = (stray.topic_id?, stray.partition);

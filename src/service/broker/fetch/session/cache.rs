@@ -99,7 +99,8 @@ impl FetchSessions {
             let sessionless = || SessionContext::Sessionless(wanted);
             return Ok(current.map_or_else(sessionless, SessionContext::Full));
         }
-        self.next(request, wanted, forgotten, now).map(SessionContext::Incremental)
+
+        self.continue_session(request, wanted, forgotten, now).map(SessionContext::Incremental)
     }
 
     /// Opens a session; `None` if it does not fit.
@@ -117,12 +118,14 @@ impl FetchSessions {
                 return None;
             }
         }
+
         let size_bytes = session.size_bytes();
         let session = Arc::new(Mutex::new(session));
         let mut slots = self.slots.lock();
         if !self.evict_until_fits(&mut slots, 1, size_bytes, request.follower, now) {
             return None;
         }
+
         let id = new_id(&slots);
         let slot = CachedSession {
             session: Arc::clone(&session),
@@ -136,7 +139,7 @@ impl FetchSessions {
     }
 
     /// Continues a session with its next request.
-    fn next(
+    fn continue_session(
         &self,
         request: SessionRequest,
         wanted: Vec<FetchPartition>,
@@ -149,6 +152,7 @@ impl FetchSessions {
             slot.last_used = now;
             Arc::clone(&slot.session)
         };
+
         let mut session = shared.lock();
         let expected = session.epoch;
         if expected != request.epoch {
@@ -157,9 +161,11 @@ impl FetchSessions {
         if session.uses_ids != request.uses_ids {
             return Err(SessionError::TopicIds);
         }
+
         let epoch = expected.checked_add(1).unwrap_or(1);
         session.epoch = epoch;
         session.watch.wake_all();
+
         let is_changed = !(wanted.is_empty() && forgotten.is_empty());
         forgotten.iter().for_each(|key| session.remove(key));
         // They are marked as changed in the session, because the next request may arrive before this one has read them.
@@ -167,6 +173,7 @@ impl FetchSessions {
         for partition in wanted {
             session.put(partition);
         }
+
         let size_bytes = session.size_bytes();
         drop(session);
         if is_changed {
@@ -181,12 +188,14 @@ impl FetchSessions {
         let Some(slot) = slots.by_id.get_mut(&request.id) else { return Ok(()) };
         let old_bytes = std::mem::replace(&mut slot.size_bytes, size_bytes);
         slots.size_bytes = slots.size_bytes - old_bytes + size_bytes;
+
         let fits = size_bytes <= old_bytes
             || (self.may_have(size_bytes, request.follower)
                 && self.evict_until_fits(&mut slots, 0, 0, request.follower, now));
         if fits {
             return Ok(());
         }
+
         slots.remove(request.id);
         Err(SessionError::NotFound(request.id))
     }

@@ -12,6 +12,7 @@ pub mod cache;
 #[cfg(test)]
 mod tests;
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -73,10 +74,17 @@ pub struct Session {
     names_bytes: usize,
     /// Changes of the partitions.
     watch: Arc<FetchWaiter>,
-    /// When all partitions were last read, and for which registration of the follower.
-    read_all: Option<(Duration, Option<ReplicaEntry>)>,
-    /// Where that read ended, if the session is too large to be read in one fetch.
-    read_next: usize,
+last_full_read: Option<FullRead>,
+}
+
+/// A read that included the unchanged partitions.
+#[derive(Debug, Clone, Copy)]
+struct FullRead {
+at: Duration,
+/// The registration of the follower; `None`: a consumer.
+reader: Option<ReplicaEntry>,
+/// Where it ended, if the session is too large to be read in one fetch.
+end: usize,
 }
 
 impl Session {
@@ -88,8 +96,7 @@ impl Session {
             places: HashMap::default(),
             names_bytes: 0,
             watch: FetchWaiter::new(Readable::for_reader(request.follower)),
-            read_all: None,
-            read_next: 0,
+last_full_read: None,
         }
     }
 
@@ -108,7 +115,7 @@ impl Session {
             // Keep the existing copy of the name.
             *held = FetchPartition { key: held.key.clone(), cursor, sent, ..wanted };
         } else {
-            self.names_bytes += wanted.key.0.name_bytes();
+            self.names_bytes += wanted.key.topic.name_bytes();
             self.places.insert(wanted.key.clone(), self.partitions.len());
             self.partitions.push(wanted);
         }
@@ -117,7 +124,7 @@ impl Session {
     fn remove(&mut self, key: &PartitionKey) {
         if let Some(place) = self.places.remove(key) {
             self.partitions.swap_remove(place);
-            self.names_bytes -= key.0.name_bytes();
+            self.names_bytes -= key.topic.name_bytes();
             if let Some(moved) = self.partitions.get(place) {
                 self.places.insert(moved.key.clone(), place);
             }
@@ -135,22 +142,31 @@ impl Session {
         now: Duration,
         at_least_every: Duration,
     ) -> Vec<FetchPartition> {
-        let changed = self.watch.take();
-        let places = changed.iter().filter_map(|key| self.places.get(key)).copied();
-        let due = match self.read_all {
-            Some((at, by)) if by == reader && now.saturating_sub(at) < at_least_every => 0..0,
-            Some((_, by)) if by == reader && self.partitions.len() > READ_AGAIN_MAX => {
-                let from = if self.read_next < self.partitions.len() { self.read_next } else { 0 };
-                from..from + READ_AGAIN_MAX
-            }
-            _ => 0..self.partitions.len(),
-        };
-        if !due.is_empty() {
-            (self.read_all, self.read_next) = (Some((now, reader)), due.end);
-        }
-        let places = due.clone().chain(places.filter(|place| !due.contains(place)));
-        places.filter_map(|place| self.partitions.get(place).cloned()).collect()
-    }
+let changed = self.watch.take();
+let due = self.due_for_full_read(reader, now, at_least_every);
+if !due.is_empty() {
+self.last_full_read = Some(FullRead { at: now, reader, end: due.end });
+}
+
+let changed = changed.iter().filter_map(|key| self.places.get(key)).copied();
+let places = due.clone().chain(changed.filter(|place| !due.contains(place)));
+places.filter_map(|place| self.partitions.get(place).cloned()).collect()
+}
+
+/// The places of the partitions that are read even if they have not changed.
+fn due_for_full_read(&self, reader: Option<ReplicaEntry>, now: Duration, at_least_every: Duration) -> Range<usize> {
+let count = self.partitions.len();
+let Some(last) = self.last_full_read.filter(|last| last.reader == reader) else { return 0..count };
+
+if now.saturating_sub(last.at) < at_least_every {
+0..0
+} else if count > READ_AGAIN_MAX {
+let from = if last.end < count { last.end } else { 0 };
+from..from + READ_AGAIN_MAX
+} else {
+0..count
+}
+}
 }
 
 /// The session fields of a fetch request.

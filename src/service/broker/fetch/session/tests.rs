@@ -21,7 +21,7 @@ fn wanted(index: i32, fetch_offset: i64) -> FetchPartition {
 }
 
 fn named(index: i32) -> PartitionKey {
-    (TopicKey::Name("t".into()), index)
+    PartitionKey { topic: TopicKey::Name("t".into()), index }
 }
 
 fn request(id: i32, epoch: i32) -> SessionRequest {
@@ -29,7 +29,7 @@ fn request(id: i32, epoch: i32) -> SessionRequest {
 }
 
 fn indexes(partitions: &[FetchPartition]) -> Vec<i32> {
-    partitions.iter().map(|partition| partition.key.1).collect()
+    partitions.iter().map(|partition| partition.key.index).collect()
 }
 
 fn partitions(context: &SessionContext) -> Vec<FetchPartition> {
@@ -46,7 +46,7 @@ fn incremental_fetch_includes_partitions_named_before() {
     let context = sessions.begin(request(id, 1), vec![wanted(1, 9)], &[], Duration::ZERO).unwrap();
     assert!(matches!(&context, SessionContext::Incremental(current) if current.id == id));
     let partitions = partitions(&context);
-    assert_eq!(partitions.iter().map(|p| (p.key.1, p.fetch_offset)).collect::<Vec<_>>(), [(0, 5), (1, 9)]);
+    assert_eq!(partitions.iter().map(|p| (p.key.index, p.fetch_offset)).collect::<Vec<_>>(), [(0, 5), (1, 9)]);
     let context = sessions.begin(request(id, 2), vec![], &[named(0)], Duration::ZERO).unwrap();
     assert_eq!(indexes(&self::partitions(&context)), [1]);
 }
@@ -157,7 +157,7 @@ fn follower(epoch: i64) -> ReplicaEntry {
 }
 
 fn by_id(index: i32) -> FetchPartition {
-    FetchPartition { key: (TopicKey::Id(topic()), index), ..wanted(index, 0) }
+    FetchPartition { key: PartitionKey { topic: TopicKey::Id(topic()), index }, ..wanted(index, 0) }
 }
 
 fn topic() -> TopicId {

@@ -26,6 +26,7 @@ impl Log {
         if segment.is_ready(cursor.position..cursor.position.saturating_add(half)) {
             return;
         }
+
         let Some(only_job) = segment.begin_read_ahead() else { return };
         let log = Arc::clone(self);
         let segment = Arc::clone(segment);
@@ -44,6 +45,7 @@ impl Log {
         if segment.sendable_file().is_some() {
             return;
         }
+
         let _no_swap = self.swapping.read();
         let file =
             log_dir.volume.open_to_send(&SegmentFile::Log.path(&self.directory(), segment.base_offset()));
@@ -72,7 +74,9 @@ impl Log {
             if read.size_bytes == 0 {
                 return;
             }
-            (cursor, bytes) = (next, bytes.saturating_sub(read.size_bytes));
+
+cursor = next;
+bytes = bytes.saturating_sub(read.size_bytes);
         }
     }
 }

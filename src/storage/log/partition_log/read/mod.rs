@@ -107,9 +107,10 @@ impl Log {
         let uncommitted = UncommittedRead::begin(self, options.end);
         let attempt = move |log: &Self| {
             let mut read = log.read_now(from.get(), &options)?;
-            uncommitted.iter().for_each(|uncommitted| uncommitted.extend_to(&mut read));
+if let Some(uncommitted) = &uncommitted { uncommitted.extend_to(&mut read); }
             Ok(read)
         };
+
         match attempt(self) {
             Ok(read) => MaybeFuture::Ready(Ok(read)),
             Err(BlockingIo::Failed(error)) => MaybeFuture::Ready(Err(error)),
@@ -134,7 +135,7 @@ impl Log {
         for _ in 0..ATTEMPTS {
             match step() {
                 Ok(value) => return Ok(value),
-                Err(need) => self.satisfy(need)?,
+                Err(need) => self.provide(need)?,
             }
         }
         // The system evicts pages as fast as they are loaded.
@@ -142,7 +143,7 @@ impl Log {
     }
 
     /// Does what a read needs before its next attempt. Blocks on the disk.
-    pub(in crate::log) fn satisfy(&self, need: BlockingIo) -> Result<(), ReadError> {
+    pub(in crate::log) fn provide(&self, need: BlockingIo) -> Result<(), ReadError> {
         match need {
             BlockingIo::Failed(error) => Err(error),
             BlockingIo::Open => Err(self.why_closed().into()),
@@ -181,6 +182,7 @@ impl Log {
         if segment.is_replaced() {
             return Err(ErrorKind::NotFound.into());
         }
+
         let directory = self.directory();
         let volume = &self.log_dir().volume;
         let (end_offset, end_position) = segment.tail();
@@ -190,33 +192,38 @@ impl Log {
             return Err(io::Error::new(ErrorKind::InvalidData, "a segment is shorter than it was"));
         }
         let map = file.map(end_position as usize)?;
+
         let path = SegmentFile::Index.path(&directory, base);
-        let index = match self.stored_index(base, end_offset, end_position)? {
-            Some(entries) if entries.is_empty() => OffsetIndex::Memory(entries),
-            Some(entries) => {
-                let bytes = entries.len() * OFFSET_ENTRY_BYTES;
-                OffsetIndex::Mapped(volume.open_file(&path)?.map(bytes)?.slice(0..bytes).unwrap_or_default())
-            }
-            None => {
-                let interval = self.config_ref().index_interval_bytes;
-                let (entries, times) = index_of(&map, base, end_position, interval);
-                let is_lost = !entries.is_empty();
-                let index = OffsetIndex::Memory(entries);
-                // A segment of few large batches has no index entries: nothing was lost.
-                if is_lost {
-                    info!(partition = %self.partition(), segment = base, "the index of a segment is rebuilt");
-                    self.store_indexes(base, &index, &times)?;
-                }
-                index
-            }
-        };
+let index = match self.stored_index(base, end_offset, end_position)? {
+Some(entries) if entries.is_empty() => OffsetIndex::Memory(entries),
+Some(entries) => {
+let bytes = entries.len() * OFFSET_ENTRY_BYTES;
+OffsetIndex::Mapped(volume.open_file(&path)?.map(bytes)?.slice(0..bytes).unwrap_or_default())
+}
+None => self.rebuild_index(&map, base, end_position)?,
+};
+
         if segment.with_aborted(|_| ()).is_none() {
             load_aborted(self, segment)?;
         }
+
         segment.set_opened(map, index);
         self.log_dir().opened_sealed(segment);
         Ok(())
     }
+
+fn rebuild_index(&self, map: &Map, base: i64, end_position: u32) -> io::Result<OffsetIndex> {
+let (entries, times) = index_of(map, base, end_position, self.config_ref().index_interval_bytes);
+// A segment of few large batches has no index entries: nothing was lost.
+let is_lost = !entries.is_empty();
+let index = OffsetIndex::Memory(entries);
+
+if is_lost {
+info!(partition = %self.partition(), segment = base, "the index of a segment is rebuilt");
+self.store_indexes(base, &index, &times)?;
+}
+Ok(index)
+}
 
     /// Writes the index files of the segment at `base`, unless the disk is full. Waits for the disk.
     pub(super) fn store_indexes(
@@ -264,21 +271,25 @@ impl Log {
         if !self.is_recovered() {
             return Err(BlockingIo::Open);
         }
+
         let start = self.log_start_offset();
         let log_end = self.log_end_offset();
         if from < start.get() || from > log_end.get() {
             let error = ReadError::OffsetOutOfRange { offset: from, start, end: log_end };
             return Err(BlockingIo::Failed(error));
         }
+
         let end = options.end.get().min(log_end.get());
         if from >= end {
             return Ok(Read { cursor: options.cursor, ..Read::default() });
         }
+
         let segments = self.segments_ref();
         let segments = segments.as_ref().ok_or(BlockingIo::Open)?;
         let cursor = options.cursor.filter(|cursor| cursor.offset == from);
         let resumed = cursor.and_then(|cursor| Some((cursor.segment_in(segments)?, Some(cursor.position))));
         let (mut at, mut position) = resumed.unwrap_or_else(|| (segment_of(segments, from), None));
+
         let mut read = Read { cursor: options.cursor, ..Read::default() };
         while let Some(segment) = segments.get(at) {
             let is_last = at + 1 == segments.len();
@@ -313,6 +324,7 @@ impl Log {
         // ORDER: a truncation lowers the end before it replaces the file, so this file has everything before the end.
         let file = segment.sendable_file();
         let (end_offset, end_position) = segment.tail();
+
         let damage = segment.damage();
         let damage = damage.as_deref();
         if let Some(damage) = damage
@@ -323,17 +335,20 @@ impl Log {
         if end_position == 0 {
             return Ok(ReadOn::More);
         }
+
         let map = segment.map(end_position, self.config_ref().segment_bytes)?;
         let position = match position {
             Some(position) if position <= end_position => position,
             _ => segment.position_with(&map, from, self.config_ref().cleanup_compact)?,
         };
+
         // `bound` is the position of `end`; `limit` below is the position of `max_bytes`.
         let bound = if end >= end_offset { end_position } else { segment.position_of(&map, end)? };
         let (bound, end) = match damage {
             Some(damage) if damage.position <= bound => (damage.position, damage.offset),
             _ => (bound, end),
         };
+
         let left = options.max_bytes.saturating_sub(read.size_bytes);
         let limit = u32::try_from((position as usize).saturating_add(left)).unwrap_or(u32::MAX);
         // Before the search for a boundary, which begins at the limit: Linux reads large pieces only if pages are used in their order.
@@ -344,11 +359,13 @@ impl Log {
         } else {
             segment.boundary_before(&map, position, limit)?
         };
+
         if cut == position && bound > position && read.size_bytes == 0 && options.min_one_batch {
             let header = segment.header_at(&map, position, end_position)?;
             cut = next_position(position, &header);
             next_offset = Some(header.next_offset());
         }
+
         if cut > position {
             segment.probe(&map, probed.max(position)..cut)?;
             if let Some(unchecked) = segment.unchecked(position..cut) {
@@ -371,6 +388,7 @@ impl Log {
                 offset,
             });
         }
+
         let wants_more = damage.is_none()
             && cut == end_position
             && end > end_offset

@@ -12,7 +12,7 @@ use crate::log::background::io_threads::Work;
 use crate::log::error::{AppendError, Unusable};
 use crate::log::log_dir::SHORT_OF_SPACE_BYTES;
 use crate::log::partition_log::Log;
-use crate::log::partition_log::writer::{AppendInfo, Outcome, Writer};
+use crate::log::partition_log::writer::{AppendInfo, AppendAttempt, Writer};
 use crate::log::partition_log::writer_queue::{WriterGuard, WriterState};
 use crate::log::segment::step;
 use crate::protocol::records::batch::ProducedBatch;
@@ -67,59 +67,52 @@ impl Log {
             Ok(header) => header,
             Err(error) => return MaybeFuture::Ready(Err(error)),
         };
-        let records = batch.bytes;
-        let config = self.config_ref();
-        let now = log_dir.clock.latest_ms();
-        let origin = options.origin;
-        let quick = if validate::is_heavy(&header, &config, options.is_caller_busy) {
-            None
-        } else {
-            let plain_bytes_max = validate::plain_bytes_max(&config).min(validate::QUICK_PLAIN_BYTES_MAX);
-            match validate::check(&records, header, &config, origin, now, plain_bytes_max) {
-                Err(AppendError::TooLargeDecompressed { .. }) => None,
-                checked => Some(checked),
-            }
-        };
-        let mut batch = match quick {
-            Some(Ok(batch)) => batch,
-            Some(Err(error)) => return MaybeFuture::Ready(Err(error)),
-            None => {
-                let step = self.submit_as(Work::Check, move |log, state| {
-                    let config = log.config();
-                    let plain_bytes_max = validate::plain_bytes_max(&config);
-                    let mut batch = validate::check(&records, header, &config, origin, now, plain_bytes_max)?;
-                    log.append_blocking(state, &mut batch, leader_epoch, options, now)
-                });
-                return self.durable(step, &config);
-            }
-        };
-        let slowly = move |mut batch: ValidatedBatch| {
-            move |log: &Arc<Self>, state: &mut WriterState| {
-                log.append_blocking(state, &mut batch, leader_epoch, options, now)
-            }
-        };
-        // Coordinators append under their locks, and on the thread that hands leaderships over: neither may block on a disk that hangs.
-        let is_of_client = matches!(origin, Origin::Client);
-        let Some(mut quick) = is_of_client.then(|| self.try_take_writer()).flatten() else {
-            return self.durable(self.submit(slowly(batch)), &config);
-        };
-        drop(lock);
-        let outcome =
-            quick.with(|writer| writer.append(self, &mut batch, leader_epoch, options, now, &config));
-        let Some(Outcome::Done(result)) = outcome else {
-            return self.durable(quick.continue_with(slowly(batch)), &config);
-        };
-        self.release_and_extend(quick, &config);
-        self.durable(MaybeFuture::Ready(result), &config)
-    }
+
+let records = batch.bytes;
+let config = self.config_ref();
+let now = log_dir.clock.latest_ms();
+let mut batch = match validate::check_if_cheap(&records, header, &config, options, now) {
+Some(Ok(batch)) => batch,
+Some(Err(error)) => return MaybeFuture::Ready(Err(error)),
+None => {
+let appended = self.submit_as(Work::Check, move |log, state| {
+let config = log.config();
+let plain_bytes_max = validate::plain_bytes_max(&config);
+let mut batch = validate::check(&records, header, &config, options.origin, now, plain_bytes_max)?;
+log.append_blocking(state, &mut batch, leader_epoch, options, now)
+});
+return self.sync_if_required(appended, &config);
+}
+};
+
+let blocking_append = move |mut batch: ValidatedBatch| {
+move |log: &Arc<Self>, state: &mut WriterState| {
+log.append_blocking(state, &mut batch, leader_epoch, options, now)
+}
+};
+// Coordinators append under their locks, and on the thread that hands leaderships over: neither may block on a disk that hangs.
+let guard = if matches!(options.origin, Origin::Client) { self.try_take_writer() } else { None };
+let Some(mut guard) = guard else {
+return self.sync_if_required(self.submit(blocking_append(batch)), &config);
+};
+drop(lock);
+
+let outcome =
+guard.with(|writer| writer.append(self, &mut batch, leader_epoch, options, now, &config));
+let Some(AppendAttempt::Done(result)) = outcome else {
+return self.sync_if_required(guard.continue_with(blocking_append(batch)), &config);
+};
+self.release_and_extend(guard, &config);
+self.sync_if_required(MaybeFuture::Ready(result), &config)
+}
 
     /// Releases the writer after an append. If the active file is nearly full, it is extended before an append has to wait for that.
-    pub(super) fn release_and_extend(self: &Arc<Self>, mut quick: WriterGuard<'_>, config: &TopicConfig) {
-        let job = quick.with(|writer| {
-            let is_due = writer.segment.should_extend(writer.end.position, config.segment_bytes);
-            is_due.then(|| extension(self, writer, config))
-        });
-        drop(quick);
+pub(super) fn release_and_extend(self: &Arc<Self>, mut guard: WriterGuard<'_>, config: &TopicConfig) {
+let job = guard.with(|writer| {
+let is_due = writer.segment.should_extend(writer.end.position, config.segment_bytes);
+is_due.then(|| extension_job(self, writer, config))
+});
+drop(guard);
 
         if let Some(job) = job.flatten() {
             self.log_dir().storage.run(Work::Extend, job);
@@ -154,21 +147,17 @@ impl Log {
     ) -> AppendResult {
         let config = self.config();
         let writer = self.writer(state)?;
-        let result = match writer.append(self, batch, epoch, options, now, &config) {
-            Outcome::Done(result) => result,
-            Outcome::NoRoom => {
-                batch.header.base_offset = writer.end.offset;
-                writer.make_room(self, &batch.header, batch.batch.len(), now, &config)?;
-                match writer.append(self, batch, epoch, options, now, &config) {
-                    Outcome::Done(result) => result,
-                    // The batch does not fit into a new segment either.
-                    Outcome::NoRoom => Err(AppendError::LargerThanSegment {
-                        size_bytes: batch.batch.len(),
-                        max_bytes: config.segment_bytes,
-                    }),
-                }
-            }
-        };
+let mut attempt = writer.append(self, batch, epoch, options, now, &config);
+if matches!(attempt, AppendAttempt::NoRoom) {
+batch.header.base_offset = writer.end.offset;
+writer.make_room(self, &batch.header, batch.batch.len(), now, &config)?;
+attempt = writer.append(self, batch, epoch, options, now, &config);
+}
+let AppendAttempt::Done(result) = attempt else {
+// The batch does not fit into a new segment either.
+return Err(AppendError::LargerThanSegment { size_bytes: batch.batch.len(), max_bytes: config.segment_bytes });
+};
+
         if config.flush_ack && result.is_ok() {
             // The client may be gone, and with it the result that waits for a sync. Consumers get the record only after one.
             drop(self.flush());
@@ -177,7 +166,7 @@ impl Log {
     }
 
     /// Delays the result until the batch is synced, if the topic requires it.
-    pub(super) fn durable<T: Send + 'static>(
+    pub(super) fn sync_if_required<T: Send + 'static>(
         self: &Arc<Self>,
         step: MaybeFuture<Result<T, AppendError>>,
         config: &TopicConfig,
@@ -185,6 +174,7 @@ impl Log {
         if !config.flush_ack && config.flush_messages.is_none() {
             return step;
         }
+
         match step {
             MaybeFuture::Ready(Ok(info)) if self.is_flush_due() => {
                 self.flush().map(move |synced| synced.map(|()| info).map_err(Into::into))
@@ -225,17 +215,19 @@ impl Log {
 }
 
 /// The job that extends the active file ahead of time.
-fn extension(log: &Arc<Log>, writer: &Writer, config: &TopicConfig) -> impl FnOnce() + Send + use<> {
+fn extension_job(log: &Arc<Log>, writer: &Writer, config: &TopicConfig) -> impl FnOnce() + Send + use<> {
     let segment = Arc::clone(&writer.segment);
     let position = writer.end.position;
     let capacity = config.segment_bytes;
     let log = Arc::clone(log);
     let preallocate = config.preallocate;
+
     move || {
         let log_dir = log.log_dir();
         if position > LARGE_BYTES && writes_wait_for_disk() {
             log.note_delayed_writes();
         }
+
         // A full disk is reported by the append that needs the space, not here.
         let free = log_dir.check_space(u64::from(step(position))).unwrap_or_default();
         let capacity = if free > 0 { capacity } else { position };

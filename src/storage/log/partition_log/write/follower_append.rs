@@ -48,23 +48,25 @@ impl Log {
             Ok(log_dir) => log_dir.clock.latest_ms(),
             Err(error) => return MaybeFuture::Ready(Err(error.into())),
         };
+
         let mut incoming = Incoming::of(&records, current_epoch);
         let config = self.config_ref();
-        let Some(mut quick) = self.try_take_writer() else {
-            return self.durable(self.submit(move |log, state| incoming.write_all(log, state, now)), &config);
+        let Some(mut guard) = self.try_take_writer() else {
+            return self.sync_if_required(self.submit(move |log, state| incoming.write_all(log, state, now)), &config);
         };
         drop(lock);
-        let step = match quick.with(|writer| incoming.write_while_room(self, writer, &config, now)) {
+
+        let step = match guard.with(|writer| incoming.write_while_room(self, writer, &config, now)) {
             Some(Ok(true)) => {
-                self.release_and_extend(quick, &config);
+                self.release_and_extend(guard, &config);
                 MaybeFuture::Ready(Ok(()))
             }
             Some(Err(error)) => return MaybeFuture::Ready(Err(error)),
             Some(Ok(false)) | None => {
-                quick.continue_with(move |log, state| incoming.write_all(log, state, now))
+                guard.continue_with(move |log, state| incoming.write_all(log, state, now))
             }
         };
-        self.durable(step, &config)
+        self.sync_if_required(step, &config)
     }
 
     /// [`Log::append_as_follower`] for callers that hold the log's writer.
@@ -100,18 +102,18 @@ impl Log {
 struct Incoming {
     /// The valid batches before the first invalid one.
     batches: VecDeque<(BatchHeader, Bytes)>,
-    bad: Option<AppendError>,
+    first_error: Option<AppendError>,
     current_epoch: LeaderEpoch,
 }
 
 impl Incoming {
     fn of(records: &Bytes, current_epoch: LeaderEpoch) -> Self {
-        let mut incoming = Self { batches: VecDeque::new(), bad: None, current_epoch };
+        let mut incoming = Self { batches: VecDeque::new(), first_error: None, current_epoch };
         for item in batch::split(records) {
             match item.and_then(|(header, bytes)| header.verify_crc(&bytes).map(|()| (header, bytes))) {
                 Ok(sound) => incoming.batches.push_back(sound),
                 Err(error) => {
-                    incoming.bad = Some(AppendError::Corrupt(error));
+                    incoming.first_error = Some(AppendError::Corrupt(error));
                     break;
                 }
             }
@@ -136,7 +138,7 @@ impl Incoming {
             write(log, writer, header, bytes, config)?;
             self.batches.pop_front();
         }
-        self.bad.take().map_or(Ok(true), Err)
+        self.first_error.take().map_or(Ok(true), Err)
     }
 
     /// Appends the remaining batches. May wait for the disk.
@@ -144,14 +146,14 @@ impl Incoming {
         let config = log.config();
         let knew_end = log.is_recovered();
         let end = log.writer(state)?.end.offset;
-        if let Some((first, _)) =
-            self.batches.front().filter(|(first, _)| !knew_end && first.base_offset != end)
-        {
+if !knew_end && let Some((first, _)) = self.batches.front() && first.base_offset != end {
+
             // The records were fetched from an end that recovery did not find: this is no gap of the leader's log.
             let expected = offset(end);
             let got = offset(first.base_offset);
             return Err(AppendError::NotContiguous { expected, got });
         }
+
         while let Some((header, bytes)) = self.batches.pop_front() {
             self.check_epoch(log, &header)?;
             admit_offset(log, state, &header)?;
@@ -159,7 +161,7 @@ impl Incoming {
             writer.make_room(log, &header, bytes.len(), now, &config)?;
             write(log, writer, &header, &bytes, &config)?;
         }
-        self.bad.map_or(Ok(()), Err)
+        self.first_error.map_or(Ok(()), Err)
     }
 
     fn check_epoch(&self, log: &Log, header: &BatchHeader) -> Result<(), AppendError> {
@@ -188,6 +190,7 @@ fn admit_offset(log: &Arc<Log>, state: &mut WriterState, header: &BatchHeader) -
     let writer = log.writer(state)?;
     let end = writer.end.offset;
     let segment = writer.segment.base_offset();
+
     if header.base_offset > end {
         note_gap(log)?;
         // Offsets in a segment are stored relative to its first one (`LogSegment.canConvertToRelativeOffset`).

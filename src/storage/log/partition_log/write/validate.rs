@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::config::{CompressionType, TopicConfig};
-use crate::log::Origin;
+use crate::log::{AppendOptions, Origin};
 use crate::log::error::{AppendError, RecordRefusal, RefusedRecord};
 use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchError, BatchHeader, ProducedBatch};
 use crate::protocol::records::compression::{self, Codec, CompressionError};
@@ -70,8 +70,28 @@ pub(super) fn read_header(batch: &ProducedBatch) -> Result<BatchHeader, AppendEr
     }
 }
 
+/// As [`check`], for a thread that serves connections. `None`: that would take too long there.
+#[inline]
+pub(super) fn check_if_cheap(
+    records: &Bytes,
+    header: BatchHeader,
+    config: &TopicConfig,
+    options: AppendOptions,
+    now: Millis,
+) -> Option<Result<ValidatedBatch, AppendError>> {
+    if is_heavy(&header, config, options.is_caller_busy) {
+        return None;
+    }
+
+    let plain_bytes_max = plain_bytes_max(config).min(QUICK_PLAIN_BYTES_MAX);
+    match check(records, header, config, options.origin, now, plain_bytes_max) {
+        Err(AppendError::TooLargeDecompressed { .. }) => None,
+        checked => Some(checked),
+    }
+}
+
 /// Whether a storage thread should check the batch: it must be recompressed, or it is compressed and too large for its caller.
-pub(super) fn is_heavy(header: &BatchHeader, config: &TopicConfig, is_caller_busy: bool) -> bool {
+fn is_heavy(header: &BatchHeader, config: &TopicConfig, is_caller_busy: bool) -> bool {
     let Some(codec) = header.codec() else { return false };
     let is_large = is_caller_busy || header.size_bytes() > QUICK_BYTES_MAX;
     target_codec(header, codec, config) != codec
