@@ -34,7 +34,8 @@ fn reads(criterion: &mut Criterion) {
                 cursor = read.cursor;
                 from += (read.size_bytes / batch.len() * 16) as i64;
                 if from >= end.get() {
-                    (from, cursor) = (0, None);
+                    from = 0;
+cursor = None;
                 }
                 black_box(read.chunks)
             });

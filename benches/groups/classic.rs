@@ -71,7 +71,8 @@ async fn until_synced(settled: &mut mpsc::Receiver<i32>, members: usize) {
     while count < members {
         let generation = settled.recv().await.expect("members live");
         if generation > newest {
-            (newest, count) = (generation, 0);
+            newest = generation;
+count = 0;
         }
         if generation == newest {
             count += 1;

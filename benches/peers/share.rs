@@ -103,7 +103,8 @@ impl Queue {
         while Instant::now() < until && records < records_max {
             let mut request =
                 member.request(got.iter().map(|(offsets, _)| std::ops::Range::clone(offsets)), ACCEPT);
-            (request.max_wait_ms, request.max_records) = (500, self.records);
+            request.max_wait_ms = 500;
+request.max_records = self.records;
             if self.records == 1 {
                 request.acquire_mode = RECORD_LIMIT;
             }

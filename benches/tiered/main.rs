@@ -14,7 +14,7 @@
 
 mod idle;
 mod many;
-mod pieces;
+mod remote_segments;
 mod produce;
 mod read;
 mod replica;
@@ -37,7 +37,7 @@ const ROWS: [(&str, Row); 6] = [
     ("many", |options, table| block_on(many::measure(options, table))),
     ("replica", |options, table| block_on(replica::measure(options, table))),
     ("idle", |options, table| block_on(idle::measure(options, table))),
-    ("pieces", |options, table| block_on(pieces::measure(options, table))),
+    ("remote-segments", |options, table| block_on(remote_segments::measure(options, table))),
 ];
 
 const MIB: u64 = 1 << 20;

@@ -94,7 +94,8 @@ async fn read(address: String, ends: Vec<i64>) -> (f64, Duration) {
             for (header, batch) in batch::split(&fetched.records.unwrap_or_default()).map_while(Result::ok) {
                 bytes += batch.len();
                 longest_wait = longest_wait.max(one.waits_since.elapsed());
-                (one.next, one.waits_since) = (header.next_offset(), Instant::now());
+                one.next = header.next_offset();
+one.waits_since = Instant::now();
             }
         }
         unread.retain(|one| one.next < one.end);

@@ -1,6 +1,6 @@
 //! `ketcd perf consume` reads the evicted records of one partition once, in fetches of 1 MiB. The store's files are in the page cache.
 //!
-//! Calls to S3 take [`LATENCY`] longer. For comparison, this program reads the same pieces through the same proxy, without a broker.
+//! Calls to S3 take [`LATENCY`] longer. For comparison, this program reads the same remote segments through the same proxy, without a broker.
 
 use std::time::Instant;
 
@@ -57,7 +57,7 @@ fn consume(subject: Subject, setup: &Setup, topic: &Topic, records: i64) -> f64 
     bytes / 1e6 / report.number("/seconds")
 }
 
-/// Reads all pieces and drops their bytes. Returns MB/s.
+/// Reads all remote segments and drops their bytes. Returns MB/s.
 async fn read_ranges(bucket: &Bucket) -> f64 {
     let client = bucket.client();
     let mut reads = Vec::new();

@@ -119,7 +119,9 @@ impl Producer {
     async fn end_and_continue(&mut self, commits: bool) {
         let response = self.end(commits, 5).await;
         assert_eq!(response.error_code, 0);
-        (self.producer, self.epoch, self.sequence) = (response.producer_id, response.producer_epoch, 0);
+        self.producer = response.producer_id;
+self.epoch = response.producer_epoch;
+self.sequence = 0;
     }
 }
 
@@ -305,7 +307,8 @@ async fn transaction_is_aborted_after_its_timeout() {
         let id = fresh_name("txn");
         let mut producer = Producer::new(&id).await;
         let response = init(&mut producer.peer, &id, TIMEOUT_MS, 5).await;
-        (producer.producer, producer.epoch) = (response.producer_id, response.producer_epoch);
+        producer.producer = response.producer_id;
+producer.epoch = response.producer_epoch;
         let begun_ms = now_ms();
         let error = producer.send(&topic, "late", ADDS_PARTITIONS).await;
         assert!(error == 0 || now_ms() - begun_ms >= i64::from(TIMEOUT_MS), "error {error}");

@@ -25,7 +25,7 @@ async fn rolling_update_waits_while_a_node_is_dead() {
     let begun_ms = now_ms();
     let errors = load.history.errors();
     cluster.kubectl("set image statefulset/ketcd ketcd=ketcd:next");
-    cluster.until_health("ketcd-1", "which waits for broker 0");
+    cluster.until_health("ketcd-1", "That partition waits for broker 0");
     load.progress(&load.window("broker 2 waits")).await;
     script("node.sh", &["start", &node]);
     cluster.until_rolled_out();

@@ -217,7 +217,8 @@ async fn idempotent_producer_continues_without_duplicates_and_its_id_is_not_give
         let mut producer = idempotent_producer(&broker).await;
         assert!(producer.id > stored, "{} after {stored}", producer.id);
 
-        (producer.id, producer.next_number) = (stored, 6);
+        producer.id = stored;
+producer.next_number = 6;
         assert_eq!(producer.send_once(2).await, ErrorCode::OutOfOrderSequenceNumber);
         producer.next_number = 2;
         producer.send(2).await;

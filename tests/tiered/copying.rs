@@ -10,7 +10,7 @@ use super::fixture::{KEEP_LOCAL, pause_for_rounds, reads_records, run};
 use super::partition::{LAST_COPIED, LOCAL_START, START, bytes_of, value};
 
 #[test]
-fn abort_spans_pieces_and_disk() {
+fn abort_spans_remote_segments_and_disk() {
     run(1, &[], async |tiered| {
         let partition = tiered.create(&[1], &[]).await;
         let mut peer = partition.leader().await;
@@ -26,7 +26,7 @@ fn abort_spans_pieces_and_disk() {
         assert_eq!(peer.call_at(&abort, 5).await.unwrap().error_code, 0);
         tiered.until_segments(1, &[6]);
         tiered.restart(1).await;
-        // The first record is in the first piece, the marker is on the disk, and two pieces have neither.
+        // The first record is in the first remote segment, the marker is on the disk, and two remote segments have neither.
         for offset in 0..7 {
             let fetched =
                 partition.until_fetched(&partition.fetch_request(offset).with_isolation_level(1)).await;
@@ -163,7 +163,7 @@ fn formerly_compacted_topic_is_copied_with_its_gaps() {
 }
 
 #[test]
-fn large_piece_is_uploaded_in_parts_and_read_in_blocks() {
+fn large_remote_segment_is_uploaded_in_parts_and_read_in_blocks() {
     run(1, &[], async |tiered| {
         let partition = tiered.create(&[1], &[("internal.segment.bytes", "14500000")]).await;
         tiered.bucket.treat(Action::Answer(404, "NoSuchUpload"), |call| call.kind == Kind::Part);
@@ -181,7 +181,7 @@ fn large_piece_is_uploaded_in_parts_and_read_in_blocks() {
 
         assert_eq!(partition.offset(first_ms + 9).await, 9);
         let fetched_bytes = tiered.cluster.brokers[&1].metric("ketcd_remote_fetched_bytes_total");
-        assert!(fetched_bytes < 14e6, "a lookup has downloaded the whole piece");
+        assert!(fetched_bytes < 14e6, "a lookup has downloaded the whole remote segment");
         partition.assert_has(0..15).await;
         assert!(tiered.count(reads_records) >= 4);
     });

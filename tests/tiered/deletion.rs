@@ -23,7 +23,7 @@ fn paused_leader_commits_late() {
         partition.until_local_start(10).await;
         tiered.until_only(&[0, 2, 4, 6, 8]);
 
-        // The late manifest lacks the new pieces, and lists one that is deleted.
+        // The late manifest lacks the new remote segments, and lists one that is deleted.
         tiered.bucket.heal();
         assert!(tiered.manifests().contains(&late.name));
         tiered.cluster.thaw(2);

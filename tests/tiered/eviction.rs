@@ -8,8 +8,8 @@ use super::fixture::{KEEP_LOCAL, Tiered, is_for_partition, pause_for_rounds, run
 use super::partition::{END, LAST_COPIED, START, bytes_of};
 
 /// Starts the broker, and kills it when the store has applied so many `calls` for its partition. Returns false if the bucket has only the
-/// wanted `pieces` with fewer calls.
-async fn start_and_kill_after(tiered: &mut Tiered, calls: usize, pieces: &[i64]) -> bool {
+/// wanted `remote_segments` with fewer calls.
+async fn start_and_kill_after(tiered: &mut Tiered, calls: usize, remote_segments: &[i64]) -> bool {
     let mut seen = 0;
     tiered.bucket.treat(Action::HoldResponse, move |call| {
         seen += usize::from(is_for_partition(call));
@@ -17,8 +17,8 @@ async fn start_and_kill_after(tiered: &mut Tiered, calls: usize, pieces: &[i64])
     });
     tiered.cluster.restart(1).await;
     let is_held = || !tiered.bucket.held().is_empty();
-    eventually_blocking("the call is applied", || is_held() || tiered.has_only(pieces).is_ok());
-    let has_work_left = tiered.has_only(pieces).is_err();
+    eventually_blocking("the call is applied", || is_held() || tiered.has_only(remote_segments).is_ok());
+    let has_work_left = tiered.has_only(remote_segments).is_err();
     tiered.cluster.kill(1);
     tiered.bucket.heal();
     has_work_left
@@ -29,16 +29,16 @@ fn kill_after_every_store_call() {
     run(1, &[], async |tiered| {
         let partition = tiered.create_evicted(&[1]).await;
         partition.configure(&[("retention.bytes", &bytes_of(7))]).await;
-        // Each start claims the manifest, uploads a piece, commits, and deletes the oldest piece.
+        // Each start claims the manifest, uploads a remote segment, commits, and deletes the oldest remote segment.
         for (calls, start) in (1..).zip((2..).step_by(2)) {
-            let pieces = [start, start + 2, start + 4];
+            let remote_segments = [start, start + 2, start + 4];
             tiered.bucket.hang();
             partition.write(start + 5..start + 7).await;
             tiered.cluster.kill(1);
-            let has_work_left = start_and_kill_after(tiered, calls, &pieces).await;
+            let has_work_left = start_and_kill_after(tiered, calls, &remote_segments).await;
             tiered.cluster.restart(1).await;
             partition.until_local_start(start + 6).await;
-            tiered.until_only(&pieces);
+            tiered.until_only(&remote_segments);
             partition.assert_has(start..start + 7).await;
             if !has_work_left {
                 return assert!(calls >= 10, "only {calls} calls");
@@ -61,7 +61,7 @@ fn new_leader_rolls_elsewhere() {
         partition.configure(&[("local.retention.bytes", "1")]).await;
         tiered.until_segments(1, &[9]);
         tiered.until_only(&[0, 2, 4, 6]);
-        assert_eq!(tiered.bucket.get(&tiered.piece(6, ".log")).len().to_string(), bytes_of(3));
+        assert_eq!(tiered.bucket.get(&tiered.remote_segment(6, ".log")).len().to_string(), bytes_of(3));
         partition.assert_has(0..10).await;
     });
 }
@@ -110,7 +110,7 @@ fn idle_followers_free_their_disks() {
 }
 
 #[test]
-fn retention_by_time_deletes_the_old_pieces() {
+fn retention_by_time_deletes_the_old_remote_segments() {
     run(1, &[], async |tiered| {
         let partition = tiered.create(&[1], &[]).await;
         partition.write_at(0..7, |offset| now_ms() - if offset < 3 { 7_200_000 } else { 0 }).await;

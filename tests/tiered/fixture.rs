@@ -75,8 +75,8 @@ fn is_claim(name: &str) -> bool {
     name.ends_with("-0")
 }
 
-/// The first offset of the piece to which an object belongs.
-fn piece_of(name: &str) -> Option<i64> {
+/// The first offset of the remote segment to which an object belongs.
+fn remote_segment_of(name: &str) -> Option<i64> {
     Some(name.split_once("/pieces/")?.1.split('-').next()?.parse().expect("an offset"))
 }
 
@@ -235,30 +235,30 @@ impl Tiered {
         intact
     }
 
-    /// The name of the `.log` or the `.meta` of the piece that begins at `start`.
-    pub fn piece(&self, start: i64, suffix: &str) -> String {
-        let is_it = |name: &String| piece_of(name) == Some(start) && name.ends_with(suffix);
-        self.objects().into_iter().find(is_it).expect("the piece is in the bucket")
+    /// The name of the `.log` or the `.meta` of the remote segment that begins at `start`.
+    pub fn remote_segment(&self, start: i64, suffix: &str) -> String {
+        let is_it = |name: &String| remote_segment_of(name) == Some(start) && name.ends_with(suffix);
+        self.objects().into_iter().find(is_it).expect("the remote segment is in the bucket")
     }
 
-    /// Whether the bucket has the pieces with these first offsets, and nothing else of a partition but manifests and claims.
-    pub fn has_only(&self, pieces: &[i64]) -> Result<(), String> {
+    /// Whether the bucket has the remote segments with these first offsets, and nothing else of a partition but manifests and claims.
+    pub fn has_only(&self, remote_segments: &[i64]) -> Result<(), String> {
         let mut objects = self.objects();
         objects.retain(|name| !name.contains("/manifests/"));
         let starts = |suffix| {
             let named = objects.iter().filter(|name| name.ends_with(suffix));
-            let mut starts: Vec<_> = named.filter_map(|name| piece_of(name)).collect();
+            let mut starts: Vec<_> = named.filter_map(|name| remote_segment_of(name)).collect();
             starts.sort_unstable();
             starts
         };
         let is_so =
-            starts(".log") == pieces && starts(".meta") == pieces && objects.len() == 2 * pieces.len();
+            starts(".log") == remote_segments && starts(".meta") == remote_segments && objects.len() == 2 * remote_segments.len();
         is_so.then_some(()).ok_or_else(|| objects.join("\n"))
     }
 
     #[track_caller]
-    pub fn until_only(&self, pieces: &[i64]) {
-        eventually_blocking(&format!("the bucket has only the pieces {pieces:?}"), || self.has_only(pieces));
+    pub fn until_only(&self, remote_segments: &[i64]) {
+        eventually_blocking(&format!("the bucket has only the remote segments {remote_segments:?}"), || self.has_only(remote_segments));
     }
 
     #[track_caller]

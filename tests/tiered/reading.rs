@@ -169,7 +169,7 @@ fn times_span_both_tiers() {
         let times = [10, 20, 90, 30, 70, 40, 50, 60].map(|time| first_ms + time);
         partition.write_at(0..8, |offset| times[offset as usize]).await;
         partition.until_local_start(6).await;
-        // Each deletion takes the largest timestamp, and leaves its piece.
+        // Each deletion takes the largest timestamp, and leaves its remote segment.
         for start in [0, 3, 5] {
             assert_eq!(partition.trim(start).await, Ok(start));
             assert_lookups(&partition, &times, start as usize).await;
@@ -209,7 +209,7 @@ fn low_fetch_rate_holds_only_remote_reads_back_until_it_is_raised() {
     run(1, &[], async |tiered| {
         let partition = tiered.create_evicted(&[1]).await;
         tiered.command(&format!("config set {RATE}=1")).ok();
-        // The first download does not wait, and the last piece has none to be read ahead.
+        // The first download does not wait, and the last remote segment has none to be read ahead.
         partition.assert_reads(4..6).await;
         let fetched = partition.send(&partition.fetch_request(0).with_max_wait_ms(1000)).await;
         assert_eq!((fetched.error_code, records_of(fetched.records.as_ref())), (0, vec![]));
@@ -220,7 +220,7 @@ fn low_fetch_rate_holds_only_remote_reads_back_until_it_is_raised() {
 }
 
 #[test]
-fn lookup_by_time_goes_on_when_its_piece_is_deleted() {
+fn lookup_by_time_goes_on_when_its_remote_segment_is_deleted() {
     for suffix in [".meta", ".log"] {
         run(1, &[], async |tiered| {
             let partition = tiered.create_evicted(&[1]).await;

@@ -194,7 +194,7 @@ pub enum Mutation {
     R2NoFence,
     /// Objects are deleted before a manifest without them is confirmed.
     R3Unconfirmed,
-    /// A leader takes the pieces of a later one for orphans.
+    /// A leader takes the remote segments of a later one for orphans.
     R3LaterTerm,
     /// Without its manifest, a partition begins at its local start.
     R4UnknownIsDeleted,
@@ -202,7 +202,7 @@ pub enum Mutation {
     R6AnyEpoch,
     /// A leader continues a log that ends before the bucket does.
     R6ShortLog,
-    /// Pieces without a manifest count as an empty tier.
+    /// Remote segments without a manifest count as an empty tier.
     R7AbsentIsEmpty,
     /// A new leader continues a manifest that lacks evicted records.
     R7OutdatedManifest,

@@ -165,14 +165,14 @@
 //!   outage, all other brokers must say that they lack etcd too, and know no later change.
 //!
 //! - **R1** Only committed records of decided transactions are copied to the bucket.
-//! - **R2** A local record is evicted only when a confirmed manifest has it, and the store has just shown that manifest and its piece.
+//! - **R2** A local record is evicted only when a confirmed manifest has it, and the store has just shown that manifest and its remote segment.
 //! - **R3** An object is deleted only if the leader's latest manifest is confirmed, does not list it, and the object's term is not higher.
 //! - **R4** `OFFSET_OUT_OF_RANGE` means deleted. A store that is unknown, slow or damaged never causes it, nor a share group's skip.
 //! - **R5** Produce requests and local fetches never wait for the store, except under rule R6.
 //! - **R6** A leader whose log may lack committed records begins its role only with a confirmed manifest. If the log ends before the manifest
 //!   does, or has another epoch there, the bucket wins: the log restarts at the manifest's end, and other records are kept as a stray. The
 //!   leader of a restored partition with a backup appends that first.
-//! - **R7** Absence deletes nothing. A wrong bucket, later metadata in it, a wrong checksum, pieces without a manifest or an unknown format
+//! - **R7** Absence deletes nothing. A wrong bucket, later metadata in it, a wrong checksum, remote segments without a manifest or an unknown format
 //!   stop the tiering of a partition, and health says so. A gap is kept and reported.
 //! - **R8** Batches from the store are checked before they are served.
 //!

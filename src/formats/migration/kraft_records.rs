@@ -50,7 +50,8 @@ macro_rules! records {
             pub fn decode(value: &[u8]) -> Result<Self, MetadataRecordError> {
                 let mut reader = Reader::new(value, 0, true);
                 let frame = reader.varint("frame version")?;
-                let (key, version) = (reader.varint("type")?, reader.varint("version")?);
+                let key = reader.varint("type")?;
+                let version = reader.varint("version")?;
                 let unknown = MetadataRecordError::Unknown { key, version };
                 if frame != FRAME_VERSION {
                     return Err(unknown);

@@ -107,7 +107,8 @@ impl<'a> Producer<'a> {
                 continue;
             }
             check("commit", response.error_code, None)?;
-            (self.producer, self.epoch) = (response.producer_id, response.producer_epoch);
+            self.producer = response.producer_id;
+self.epoch = response.producer_epoch;
             return Ok(());
         }
     }

@@ -174,7 +174,7 @@ impl Reconciler {
                 self.apply(image, topic, &held, me);
             }
         }
-        self.change_partitions(put, &removed);
+        self.replace_held_topics(put, &removed);
         if let partitions @ 1.. = std::mem::take(&mut self.missing_logs) {
             warn!(
                 partitions,
@@ -203,7 +203,7 @@ impl Reconciler {
     }
 
     /// Changes the partitions that this broker holds. Those that it loses are not fetched any more.
-    fn change_partitions(&self, put: Vec<Arc<Topic>>, removed: &[TopicId]) {
+    fn replace_held_topics(&self, put: Vec<Arc<Topic>>, removed: &[TopicId]) {
         let changed =
             put.iter().map(|topic| (topic.id, Some(topic))).chain(removed.iter().map(|id| (*id, None)));
         for (id, now) in changed {
@@ -236,7 +236,7 @@ impl Reconciler {
         renamed.retain(|held| image.topic_by_id(held.id).is_some_and(|topic| topic.name != held.name));
         let ids: Vec<TopicId> = renamed.iter().map(|held| held.id).collect();
         renamed.iter().flat_map(|held| held.partitions()).for_each(|partition| self.remover.add(partition));
-        self.change_partitions(Vec::new(), &ids);
+        self.replace_held_topics(Vec::new(), &ids);
         self.not_opened.extend(&ids);
         self.remover.keep(|id| ids.contains(&id))
     }

@@ -32,7 +32,8 @@ macro_rules! altered {
             let altered = async {
                 let entity = config_entity(&$access, Operation::AlterConfigs, named.0, &named.1)?;
                 check_once(&repeated, &named, "resource")?;
-                let (change, who) = ($change(resource)?, $context.who());
+                let change = $change(resource)?;
+                let who = $context.who();
                 $context.broker.admin.alter_config(entity, change, $request.validate_only, &who).await
             };
             let result = <$result>::default().with_error_message(None);

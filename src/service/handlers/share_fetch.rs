@@ -17,6 +17,7 @@ use super::dispatch::wire_groups::check_share_groups;
 use super::fetch::max_wait;
 use super::dispatch::leader_hints::node_endpoints;
 use crate::broker::errors::ApiError;
+use crate::broker::share::sessions::SessionId;
 use crate::broker::share::request::{Limits, PartitionResponses, ShareRequest};
 use crate::protocol::error::ErrorCode;
 use crate::protocol::messages::fetch_response::NodeEndpoint;
@@ -95,11 +96,11 @@ async fn share(
     check(request, limits.is_some())?;
     let permissions = context.permissions();
     let connection = &context.connection.share_sessions;
-    let id = (group, member);
+    let id = SessionId { group, member };
     let checked = ShareRequest { id, request, limits, permissions: permissions.as_ref(), connection };
     let responses = context.broker.share_groups.share(checked).await;
     let api = if limits.is_some() { "ShareFetch" } else { "ShareAcknowledge" };
-    permissions.iter().for_each(|permissions| context.log_denied(api, permissions));
+    if let Some(permissions) = &permissions { context.log_denied(api, permissions); }
     Ok(responses?)
 }
 

@@ -138,8 +138,9 @@ async fn look_up(broker: &Broker, group: &Name, initialized: &Partitions, topics
     let summaries = broker.share_groups.ask_share_coordinators(group, &questions).await;
     let ranges = broker.coordinators.ranges(&partitions).await;
     for (((partition, place), summary), (topic, _)) in places.into_iter().zip(summaries).zip(questions) {
-        (place.offset, place.leader_epoch, place.error) =
-            (summary.start_offset, summary.leader_epoch, summary.error);
+        place.offset = summary.start_offset;
+place.leader_epoch = summary.leader_epoch;
+place.error = summary.error;
         if summary.start_offset != NO_START
             && let Some(range) = ranges.get(&partition)
         {

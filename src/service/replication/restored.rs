@@ -99,7 +99,9 @@ pub fn elect(at: PartitionRef<'_>, rules: ElectionRules, logs: &ComparedLogs) ->
     at.change_restored(vec![Precondition::BrokerEpochCurrent(leader)], |value| {
         let replicas = replicas_by_logs(state, &logs, leader.id);
         if replicas != state.replicas {
-            (value.replicas, value.adding, value.removing) = (replicas, Vec::new(), Vec::new());
+            value.replicas = replicas;
+value.adding = Vec::new();
+value.removing = Vec::new();
             value.displaced = None;
         }
         value.leader = Some(leader);

@@ -45,7 +45,8 @@ impl StopOrder {
     pub fn next(&mut self, image: &ClusterImage, waited: Duration) -> Step {
         let now = others(self.me, image);
         if now != self.seen {
-            (self.seen, self.seen_since) = (now, waited);
+            self.seen = now;
+self.seen_since = waited;
         }
         if self.were_all_asked(image) && waited >= self.seen_since + BACK_WITHIN {
             return Step::StopNow;

@@ -34,7 +34,8 @@ pub fn note_recovery(
         if is_recovering {
             value.why = format!("leader {}: has lost records, and waits for the bucket", me.id);
         } else {
-            (value.leader, value.isr) = (Some(me), vec![me]);
+            value.leader = Some(me);
+value.isr = vec![me];
             value.why = format!("leader {}: its log continues the records in the bucket", me.id);
         }
     })

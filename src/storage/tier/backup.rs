@@ -11,7 +11,7 @@
 use bytes::Bytes;
 
 use super::{Bucket, TierResult};
-use crate::types::{TopicId, random};
+use crate::types::{BrokerEpoch, LeaderEpoch, TopicId, random};
 
 /// The folder of all backups.
 pub const FOLDER: &str = "backup/";
@@ -22,16 +22,35 @@ const EARLIER_KEPT: usize = 4;
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Version {
     pub restore_generation: u32,
-    /// For the metadata, the revisions of its last restore and of its last change. Otherwise the writer's leader epoch and broker epoch.
-    pub position: [i64; 2],
+    pub origin: Origin,
     /// Counts the writes of a process, so that one that arrives late sorts before its repetition.
     pub attempt: i64,
+}
+
+/// What orders the backups of one folder within a restore generation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Origin {
+    /// The revisions of the metadata's last restore and of its last change.
+    Metadata { restored_revision: i64, revision: i64 },
+    /// The writer of a partition's backup. A single replica keeps its leader epoch when its broker starts again.
+    Leader { leader_epoch: LeaderEpoch, broker_epoch: BrokerEpoch },
+}
+
+impl Default for Origin {
+    fn default() -> Self {
+        Self::Metadata { restored_revision: 0, revision: 0 }
+    }
 }
 
 impl Version {
     /// A new name in `folder`.
     pub fn name(self, folder: &str) -> String {
-        let Self { restore_generation, position: [major, minor], attempt } = self;
+        let Self { restore_generation, origin, attempt } = self;
+let (major, minor) = match origin {
+Origin::Metadata { restored_revision, revision } => (restored_revision, revision),
+Origin::Leader { leader_epoch, broker_epoch } => (leader_epoch.get().into(), broker_epoch.get()),
+};
+
         let unique = random::below(1 << 32);
         format!("{folder}{restore_generation:010}-{major:019}-{minor:019}-{attempt:019}-{unique:08x}")
     }

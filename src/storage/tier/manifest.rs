@@ -1,4 +1,4 @@
-//! The list of a partition's pieces, and the names of its objects.
+//! The list of a partition's remote segments, and the names of its objects.
 //!
 //! Format: see [`checksum`]. The contents are one JSON object.
 
@@ -73,16 +73,16 @@ impl Version {
     }
 
     /// `None` if ketcd has not written this name.
-    pub(super) fn of_piece(name: &str) -> Option<Self> {
+    pub(super) fn of_remote_segment(name: &str) -> Option<Self> {
         let stem = [".log", ".meta", ".base"].iter().find_map(|suffix| name.strip_suffix(suffix))?;
         Self::parse(stem.rsplit_once('/')?.1.split_once('-')?.1)
     }
 }
 
-/// The batches from the end of the piece before it to the end of a segment of the leader that copied them, or of its committed part.
+/// The batches from the end of the remote segment before it to the end of a segment of the leader that copied them, or of its committed part.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(into = "PieceRow", from = "PieceRow")]
-pub struct Piece {
+#[serde(into = "RemoteSegmentRow", from = "RemoteSegmentRow")]
+pub struct RemoteSegment {
     pub start: Offset,
     pub end: Offset,
     pub version: Version,
@@ -94,25 +94,25 @@ pub struct Piece {
     pub uploaded_ms: Millis,
 }
 
-/// A piece without the names of its fields, which would double the size of a manifest.
-type PieceRow = (Offset, Offset, Version, u64, usize, Millis, Millis);
+/// A remote segment without the names of its fields, which would double the size of a manifest.
+type RemoteSegmentRow = (Offset, Offset, Version, u64, usize, Millis, Millis);
 
-impl From<Piece> for PieceRow {
-    fn from(piece: Piece) -> Self {
-        let Piece { start, end, version, size_bytes, meta_bytes, largest_timestamp, uploaded_ms } = piece;
+impl From<RemoteSegment> for RemoteSegmentRow {
+    fn from(remote_segment: RemoteSegment) -> Self {
+        let RemoteSegment { start, end, version, size_bytes, meta_bytes, largest_timestamp, uploaded_ms } = remote_segment;
         (start, end, version, size_bytes, meta_bytes, largest_timestamp, uploaded_ms)
     }
 }
 
-impl From<PieceRow> for Piece {
-    fn from(row: PieceRow) -> Self {
+impl From<RemoteSegmentRow> for RemoteSegment {
+    fn from(row: RemoteSegmentRow) -> Self {
         let (start, end, version, size_bytes, meta_bytes, largest_timestamp, uploaded_ms) = row;
         Self { start, end, version, size_bytes, meta_bytes, largest_timestamp, uploaded_ms }
     }
 }
 
-impl Piece {
-    /// Stands for the pieces of a list that is lost. It has no objects, and as little size and age as possible, so retention keeps it longest.
+impl RemoteSegment {
+    /// Stands for the remote segments of a list that is lost. It has no objects, and as little size and age as possible, so retention keeps it longest.
     pub(super) fn unknown(Range { start, end }: Range<Offset>) -> Self {
         Self { start, end, size_bytes: 1, largest_timestamp: Millis::MAX, ..Self::default() }
     }
@@ -121,7 +121,7 @@ impl Piece {
         self.version == Version::default()
     }
 
-    /// What the names of the pieces that begin at `start` begin with. They sort by that offset.
+    /// What the names of the remote segments that begin at `start` begin with. They sort by that offset.
     pub fn names_from(prefix: &str, start: Offset) -> String {
         format!("{prefix}/pieces/{:020}", start.get())
     }
@@ -157,23 +157,40 @@ pub(super) fn fingerprint(batch: &BatchHeader) -> Option<u32> {
     (batch.record_count > batch.last_offset_delta && batch.delete_horizon_ms().is_none()).then_some(batch.crc)
 }
 
+/// The object that lists the older remote segments. The stored manifest leaves those out, so that a commit does not cost more with each one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(into = "(Offset, String)", from = "(Offset, String)")]
+pub struct Base {
+    /// It lists those before this offset.
+    pub end: Offset,
+    /// Below the partition's folder.
+    pub name: String,
+}
+
+impl From<Base> for (Offset, String) {
+    fn from(Base { end, name }: Base) -> Self { (end, name) }
+}
+
+impl From<(Offset, String)> for Base {
+    fn from((end, name): (Offset, String)) -> Self { Self { end, name } }
+}
+
 /// What a partition has in the bucket.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
-    /// Earlier records are deleted. It may lie inside the first piece.
+    /// Earlier records are deleted. It may lie inside the first remote segment.
     pub start: Offset,
     /// Earlier records are copied or deleted.
     pub end: Offset,
     /// In the order of their offsets, which never overlap.
-    pub pieces: Vec<Piece>,
+    #[serde(rename = "pieces")]
+    pub remote_segments: Vec<RemoteSegment>,
     /// The leader epochs of their records.
     pub epochs: Epochs,
     /// The `fingerprint` of the last batch.
     pub last_crc: Option<u32>,
-    /// An offset, and the name below the partition's folder of an object that lists the pieces before it. The stored manifest leaves
-    /// those out, so that a commit does not cost more with each piece.
-    pub base: Option<(Offset, String)>,
-    /// Pieces with lower versions are no orphans: a manifest that was lost may have listed them.
+    pub base: Option<Base>,
+    /// Remote segments with lower versions are no orphans: a manifest that was lost may have listed them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keeps_unlisted_before: Option<Version>,
 }
@@ -181,7 +198,7 @@ pub struct Manifest {
 impl Manifest {
     pub(super) fn encode(&self) -> Vec<u8> {
         let stored = Self {
-            pieces: self.recent_pieces().to_vec(),
+            remote_segments: self.recent_remote_segments().to_vec(),
             epochs: self.epochs.clone(),
             base: self.base.clone(),
             ..*self
@@ -194,36 +211,36 @@ impl Manifest {
     }
 
     pub fn size_bytes(&self) -> u64 {
-        self.pieces.iter().map(|piece| piece.size_bytes).sum()
+        self.remote_segments.iter().map(|remote_segment| remote_segment.size_bytes).sum()
     }
 
-    /// The pieces that have `offset` or later ones.
-    pub fn pieces_from(&self, offset: Offset) -> &[Piece] {
-        self.pieces.split_at(self.pieces.partition_point(|piece| piece.end <= offset)).1
+    /// The remote segments that have `offset` or later ones.
+    pub fn remote_segments_from(&self, offset: Offset) -> &[RemoteSegment] {
+        self.remote_segments.split_at(self.remote_segments.partition_point(|remote_segment| remote_segment.end <= offset)).1
     }
 
-    /// The offsets of a piece that are not deleted.
-    pub fn offsets_of(&self, piece: &Piece) -> Range<Offset> {
-        piece.start.max(self.start)..piece.end
+    /// The offsets of a remote segment that are not deleted.
+    pub fn offsets_of(&self, remote_segment: &RemoteSegment) -> Range<Offset> {
+        remote_segment.start.max(self.start)..remote_segment.end
     }
 
-    /// The pieces that the base does not list.
-    pub(super) fn recent_pieces(&self) -> &[Piece] {
-        self.base.as_ref().map_or(&self.pieces, |(end, _)| self.pieces_from(*end))
+    /// The remote segments that the base does not list.
+    pub(super) fn recent_remote_segments(&self) -> &[RemoteSegment] {
+        self.base.as_ref().map_or(&self.remote_segments, |base| self.remote_segments_from(base.end))
     }
 
     /// Whether a local `batch` that begins before the end is certainly not the one that was copied: it is newer than all of those, or differs
     /// from the last one.
     pub(super) fn lacks(&self, batch: &BatchHeader) -> bool {
         let Some(crc) = fingerprint(batch) else { return false };
-        if self.pieces.is_empty() {
+        if self.remote_segments.is_empty() {
             return false;
         }
 
         if batch.next_offset() >= self.end.get() {
             return self.last_crc.is_some_and(|last| last != crc);
         }
-        self.pieces.iter().all(|piece| piece.largest_timestamp < batch.max_timestamp)
+        self.remote_segments.iter().all(|remote_segment| remote_segment.largest_timestamp < batch.max_timestamp)
     }
 
     /// The leader epoch of a copied record.
@@ -236,6 +253,6 @@ impl Manifest {
 
     /// The offset of the last copied record, unless that is deleted.
     pub fn last_offset(&self) -> Option<Offset> {
-        Offset::new(self.pieces.last()?.end.get() - 1)
+        Offset::new(self.remote_segments.last()?.end.get() - 1)
     }
 }

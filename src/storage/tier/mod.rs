@@ -7,16 +7,18 @@
 //! ```text
 //! store/<cluster id>.<store id>                    empty; shows that this is the cluster's bucket
 //! topics/<topic id>/<generation>/<partition>/      for the generation see `metadata::tiers`
-//!     manifests/<term>-<number>                    the list of the pieces; number 0 is a leader's claim
+//!     manifests/<term>-<number>                    the list of the remote segments; number 0 is a leader's claim
 //!     pieces/<first offset>-<term>-<number>.log    batches, unchanged
 //!     pieces/<first offset>-<term>-<number>.meta   their index and checksums, aborted transactions, producers
 //!     pieces/<end offset>-<term>-<number>.base     the older part of a long manifest
 //! ```
 //!
+//! The stored names say `pieces` for what Kafka, and this code, call remote segments.
+//!
 //! | module | subject |
 //! |---|---|
 //! | [`connect`], `store`, `upload` | the client of S3, GCS, Azure or a folder; calls with deadlines; uploads that keep their progress |
-//! | `manifest`, `piece`, `piece_writer` | the formats |
+//! | `manifest`, `remote_segment`, `remote_segment_writer` | the formats |
 //! | [`salvage`] | how unreadable records are given up |
 //! | [`fence`] | how a leader changes the manifest, although an earlier leader may still run |
 //! | [`plan`] | what is copied, evicted and deleted. Pure |
@@ -35,8 +37,8 @@ pub mod fence;
 mod leader;
 pub mod log_backup;
 mod manifest;
-mod piece;
-mod piece_writer;
+mod remote_segment;
+mod remote_segment_writer;
 pub mod plan;
 mod replica;
 pub mod salvage;
@@ -48,9 +50,9 @@ mod upload;
 
 pub use error::{TierError, TierResult};
 pub use fence::newest_manifest;
-pub use leader::{Failure, Leadership, Listener, Loss, Status, TierLeader};
-pub use manifest::{Manifest, Piece, Term, Version};
-pub use piece::{Block, PieceMeta};
+pub use leader::{Backlog, Failure, Leadership, Listener, Loss, Status, TierLeader};
+pub use manifest::{Base, Manifest, RemoteSegment, Term, Version};
+pub use remote_segment::{Block, RemoteSegmentMeta};
 pub use replica::Tier;
 pub use storage::RemoteStorage;
 pub use store::{Bucket, Marker, Owner, Sizes, Store, prefix_of, prefix_of_generation};

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use super::manifest::{Manifest, Piece};
+use super::manifest::{Manifest, RemoteSegment};
 use crate::config::{StoreConfig, TopicConfig};
 use crate::log::{RemovalReason, SegmentSummary};
 use crate::protocol::records::batch::BatchHeader;
 use crate::types::mutation::{Mutation, mutated};
 use crate::types::{LeaderEpoch, Millis, Offset};
 
-/// The limit of the copy lag is at least so many rounds, so that a trickle of records does not make a piece in each.
+/// The limit of the copy lag is at least so many rounds, so that a trickle of records does not make a remote segment in each.
 const COPY_LAG_ROUNDS_MIN: u32 = 20;
 
 /// How long a record of a topic may wait to be copied.
@@ -86,8 +86,8 @@ struct Extent {
 }
 
 impl Extent {
-    const fn of_piece(piece: &Piece) -> Self {
-        Self { end: piece.end, size_bytes: piece.size_bytes, ages_from: piece.ages_from() }
+    const fn of_remote_segment(remote_segment: &RemoteSegment) -> Self {
+        Self { end: remote_segment.end, size_bytes: remote_segment.size_bytes, ages_from: remote_segment.ages_from() }
     }
 
     const fn of_segment(segment: &SegmentSummary) -> Self {
@@ -118,8 +118,8 @@ impl Planner<'_> {
     }
 
     fn extents(self) -> impl Iterator<Item = Extent> {
-        let pieces = self.manifest.pieces.iter().map(Extent::of_piece);
-        pieces.chain(self.local.uncopied.iter().map(Extent::of_segment))
+        let remote_segments = self.manifest.remote_segments.iter().map(Extent::of_remote_segment);
+        remote_segments.chain(self.local.uncopied.iter().map(Extent::of_segment))
     }
 
     fn size_bytes(self) -> u64 {
@@ -133,17 +133,17 @@ impl Planner<'_> {
             return self.local.start;
         }
 
-        let pieces = self.manifest.pieces_from(self.local.start);
-        let local_bytes = || pieces.iter().map(|it| it.size_bytes).sum::<u64>() + self.local.uncopied_bytes();
+        let remote_segments = self.manifest.remote_segments_from(self.local.start);
+        let local_bytes = || remote_segments.iter().map(|it| it.size_bytes).sum::<u64>() + self.local.uncopied_bytes();
         let excess = self.config.local_retention_bytes.map_or(0, |most| local_bytes().saturating_sub(most));
         let mut copied_end = self.local.start.max(self.manifest.start);
         // This log may have records that a gap in the bucket lacks.
         let without_gap =
-            pieces.iter().take_while(|it| it.start <= std::mem::replace(&mut copied_end, it.end));
+            remote_segments.iter().take_while(|it| it.start <= std::mem::replace(&mut copied_end, it.end));
         // A timestamp in the future must not keep records on the disk.
-        let extents = without_gap.map(|piece| {
-            let extent = Extent::of_piece(piece);
-            Extent { ages_from: extent.ages_from.min(piece.uploaded_ms), ..extent }
+        let extents = without_gap.map(|remote_segment| {
+            let extent = Extent::of_remote_segment(remote_segment);
+            Extent { ages_from: extent.ages_from.min(remote_segment.uploaded_ms), ..extent }
         });
         let released = self.released(extents, excess, self.config.local_retention_ms);
         released.unwrap_or(self.local.start)
@@ -186,15 +186,15 @@ impl Planner<'_> {
         age(self.local.arrivals.oldest_ms().unwrap_or(self.now), self.now) >= lag_max
     }
 
-    /// The offsets of the next piece: one of the `missing` that the log still has, or the rest of a sealed segment. Its records are committed,
+    /// The offsets of the next remote segment: one of the `missing` that the log still has, or the rest of a sealed segment. Its records are committed,
     /// and their transactions decided (rule R1).
-    pub fn next_piece<'p>(
+    pub fn next_remote_segment<'p>(
         self,
         store: &StoreConfig,
-        missing: impl Iterator<Item = &'p Piece>,
+        missing: impl Iterator<Item = &'p RemoteSegment>,
     ) -> Option<Range<Offset>> {
         let again = missing
-            .map(|piece| self.manifest.offsets_of(piece))
+            .map(|remote_segment| self.manifest.offsets_of(remote_segment))
             .find(|offsets| offsets.start >= self.local.start);
         let next = again.or_else(|| self.rest_of_sealed_segment(store))?;
 
@@ -219,7 +219,7 @@ pub fn age(since_ms: Millis, now: Millis) -> Duration {
 /// The first offset of a partition in either tier. `None` if only the missing manifest could tell (rule R4).
 pub fn start(manifest: Option<&Manifest>, local_start: Offset) -> Option<Offset> {
     match manifest {
-        Some(manifest) if manifest.pieces.is_empty() => Some(local_start),
+        Some(manifest) if manifest.remote_segments.is_empty() => Some(local_start),
         Some(manifest) => Some(manifest.start.min(local_start)),
         None => (local_start == Offset::ZERO || mutated(Mutation::R4UnknownIsDeleted)).then_some(local_start),
     }
@@ -227,14 +227,14 @@ pub fn start(manifest: Option<&Manifest>, local_start: Offset) -> Option<Offset>
 
 /// The ranges of offsets after the manifest's start that neither it nor the log has.
 pub fn gaps(manifest: &Manifest, local_start: Offset) -> impl Iterator<Item = Range<Offset>> {
-    let ends = std::iter::once(manifest.start).chain(manifest.pieces.iter().map(|piece| piece.end));
-    let starts = manifest.pieces.iter().map(move |piece| piece.start.min(local_start)).chain([local_start]);
+    let ends = std::iter::once(manifest.start).chain(manifest.remote_segments.iter().map(|remote_segment| remote_segment.end));
+    let starts = manifest.remote_segments.iter().map(move |remote_segment| remote_segment.start.min(local_start)).chain([local_start]);
     ends.zip(starts).map(|(end, start)| end..start).filter(|gap| !gap.is_empty())
 }
 
 /// The offsets that neither tier has, although earlier ones are kept.
 pub fn first_gap(manifest: &Manifest, local_start: Offset) -> Option<Range<Offset>> {
-    if manifest.pieces.is_empty() { None } else { gaps(manifest, local_start).next() }
+    if manifest.remote_segments.is_empty() { None } else { gaps(manifest, local_start).next() }
 }
 
 /// How a leader's log relates to the bucket (rule R6).
@@ -258,7 +258,7 @@ pub fn compare(
     epoch_of: impl Fn(Offset) -> Option<LeaderEpoch>,
 ) -> Comparison {
     // Epochs do not show a log that went back together with the metadata, because it uses them again.
-    let begins_later = !manifest.pieces.is_empty() && manifest.end < offsets.start;
+    let begins_later = !manifest.remote_segments.is_empty() && manifest.end < offsets.start;
     if batch.is_some_and(|batch| manifest.lacks(&batch)) || (is_restored && begins_later) {
         return Comparison::Diverges;
     }

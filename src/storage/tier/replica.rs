@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use super::error::{TierError, TierResult};
 use super::fence::newest_manifest;
 use super::leader::{Leadership, TierLeader};
-use super::piece::PieceMeta;
+use super::remote_segment::RemoteSegmentMeta;
 use super::storage::RemoteStorage;
 use super::store::prefix_of;
 use crate::types::{Offset, TopicId};
@@ -58,7 +58,7 @@ impl Tier {
         self.leader.swap(None).inspect(|leader| leader.resign());
     }
 
-    /// The state of the producers for a log that begins at `at`, if a piece ends there. Without it, the replica would not recognise a repeated
+    /// The state of the producers for a log that begins at `at`, if a remote segment ends there. Without it, the replica would not recognise a repeated
     /// batch from before that offset.
     pub async fn producer_snapshot(self: &Arc<Self>, at: Offset) -> Option<Vec<u8>> {
         // The leader's start has moved during the last wait, and would move again.
@@ -81,8 +81,8 @@ impl Tier {
     async fn download_snapshot(&self, at: Offset) -> TierResult<Option<Vec<u8>>> {
         let store = &self.storage.store;
         let manifest = newest_manifest(store, &self.prefix).await?.unwrap_or_default();
-        let Some(piece) = manifest.pieces.iter().rfind(|piece| piece.end == at) else { return Ok(None) };
-        Ok(PieceMeta::download(store, &piece.meta_name(&self.prefix)).await?.producer_snapshot())
+        let Some(remote_segment) = manifest.remote_segments.iter().rfind(|remote_segment| remote_segment.end == at) else { return Ok(None) };
+        Ok(RemoteSegmentMeta::download(store, &remote_segment.meta_name(&self.prefix)).await?.producer_snapshot())
     }
 }
 

@@ -1,4 +1,4 @@
-//! Gives up records that cannot be read, and no others. A new piece gets what is intact of the old one, and empty batches for the rest.
+//! Gives up records that cannot be read, and no others. A new remote segment gets what is intact of the old one, and empty batches for the rest.
 //! Readers skip those, and the bucket's format needs no gaps.
 
 use std::ops::Range;
@@ -7,9 +7,9 @@ use bytes::Bytes;
 
 use super::error::{TierResult, unless_lost};
 use super::fence::Fence;
-use super::manifest::Piece;
-use super::piece::{BLOCK_BYTES, Block, PieceMeta};
-use super::piece_writer::PieceWriter;
+use super::manifest::RemoteSegment;
+use super::remote_segment::{BLOCK_BYTES, Block, RemoteSegmentMeta};
+use super::remote_segment_writer::RemoteSegmentWriter;
 use super::store::Store;
 use crate::log::format::empty::empty_batches;
 use crate::log::{Permit, ReadError, RemovalReason};
@@ -23,34 +23,34 @@ pub async fn give_up_missing(store: &Store, prefix: &str, who: &str, now: Millis
     unless_lost(fence.claim(store).await)?;
     fence.find_missing(store).await?;
 
-    let missing: Vec<Piece> = fence.missing().map(|(piece, _)| *piece).collect();
-    for piece in missing {
+    let missing: Vec<RemoteSegment> = fence.missing().map(|(remote_segment, _)| *remote_segment).collect();
+    for remote_segment in missing {
         let reason = RemovalReason::DeleteRecords { who: who.to_owned() };
         let permit =
-            Permit::new(&prefix, &reason, &(piece.start.get()..piece.end.get())).map_err(ReadError::from)?;
-        replace(store, &mut fence, &permit, piece, now).await?;
+            Permit::new(&prefix, &reason, &(remote_segment.start.get()..remote_segment.end.get())).map_err(ReadError::from)?;
+        replace(store, &mut fence, &permit, remote_segment, now).await?;
     }
     fence.commit(store).await
 }
 
-/// Replaces the `old` piece, or fills a gap with its offsets.
+/// Replaces the `old` remote segment, or fills a gap with its offsets.
 pub(super) async fn replace(
     store: &Store,
     fence: &mut Fence,
     _: &Permit,
-    old: Piece,
+    old: RemoteSegment,
     now: Millis,
 ) -> TierResult {
-    let meta = unless_lost(PieceMeta::download(store, &old.meta_name(fence.prefix())).await)?;
+    let meta = unless_lost(RemoteSegmentMeta::download(store, &old.meta_name(fence.prefix())).await)?;
     let aborted = meta.as_ref().map(|meta| meta.aborted.clone()).unwrap_or_default();
-    let snapshot = meta.as_ref().and_then(PieceMeta::producer_snapshot);
+    let snapshot = meta.as_ref().and_then(RemoteSegmentMeta::producer_snapshot);
 
     let version = fence.next_version();
     let mut salvage = Salvage {
         store,
         name: old.log_name(fence.prefix()),
         epoch: fence.wanted().epochs.epoch_of(old.end.get() - 1).unwrap_or(-1),
-        writer: PieceWriter::new(fence.prefix(), old.start..old.end, version, aborted, snapshot),
+        writer: RemoteSegmentWriter::new(fence.prefix(), old.start..old.end, version, aborted, snapshot),
     };
     // A failure leaves objects that no manifest lists.
     fence.request_listing();
@@ -60,24 +60,24 @@ pub(super) async fn replace(
     }
     salvage.skip_to(old.end)?;
 
-    let piece = salvage.writer.finish(store).await?;
-    fence.replace(Piece { uploaded_ms: old.ages_from().min(now), ..piece });
+    let remote_segment = salvage.writer.finish(store).await?;
+    fence.replace(RemoteSegment { uploaded_ms: old.ages_from().min(now), ..remote_segment });
     Ok(())
 }
 
 struct Salvage<'a> {
     store: &'a Store,
-    /// The object with the batches of the old piece.
+    /// The object with the batches of the old remote segment.
     name: String,
     /// The leader epoch of empty batches.
     epoch: i32,
-    writer: PieceWriter,
+    writer: RemoteSegmentWriter,
 }
 
 impl Salvage<'_> {
-    /// The offsets that the new piece still lacks.
+    /// The offsets that the new remote segment still lacks.
     const fn rest(&self) -> Range<i64> {
-        self.writer.piece.end.get()..self.writer.offsets.end.get()
+        self.writer.remote_segment.end.get()..self.writer.offsets.end.get()
     }
 
     fn skip_to(&mut self, end: Offset) -> Result<(), ReadError> {
@@ -99,7 +99,7 @@ impl Salvage<'_> {
         Ok(())
     }
 
-    /// Copies the batches of a piece without an index, up to the first damaged one.
+    /// Copies the batches of a remote segment without an index, up to the first damaged one.
     async fn copy_batches(&mut self, size_bytes: u64) -> TierResult {
         let mut position = 0;
         while position < size_bytes {

@@ -10,17 +10,17 @@ use tokio::sync::Semaphore;
 
 use super::cache::Cache;
 use super::error::TierResult;
-use super::piece::PieceMeta;
+use super::remote_segment::RemoteSegmentMeta;
 use super::store::Store;
 use crate::config::{RemoteLimits, StoreConfig};
 use crate::types::throttle::SharedThrottle;
 use crate::types::{Clock, task};
 
-/// The most pieces that are uploaded at a time.
+/// The most remote segments that are uploaded at a time.
 const UPLOADS_MAX: u32 = 8;
 /// The most blocks that are downloaded at a time.
 const DOWNLOADS_MAX: u32 = 32;
-/// The part of the cache that holds the indexes of pieces.
+/// The part of the cache that holds the indexes of remote segments.
 const METAS_PART: usize = 8;
 
 /// The store, and the threads that call it. No other thread waits for the store (rule R5).
@@ -30,7 +30,7 @@ pub struct RemoteStorage {
     pub cache_max_bytes: usize,
     pub(super) clock: Clock,
     pub(super) blocks: Arc<Cache<Bytes>>,
-    pub(super) metas: Arc<Cache<Arc<PieceMeta>>>,
+    pub(super) metas: Arc<Cache<Arc<RemoteSegmentMeta>>>,
     pub(super) uploads: Transfers,
     pub(super) downloads: Transfers,
     leaderships: AtomicU64,

@@ -102,7 +102,7 @@ pub struct Store {
     /// Set when the marker is missing. Whatever was written before may be missing too.
     pub was_wrong: AtomicBool,
     /// The bucket had no later metadata than this process. [`Bucket::check`] looks again only when this is cleared.
-    pub is_current: AtomicBool,
+    is_current: AtomicBool,
 }
 
 /// What the cluster's metadata says about its bucket.
@@ -139,6 +139,11 @@ impl Store {
 
     pub fn is_read_only(&self) -> bool {
         self.owner.lock().is_read_only
+    }
+
+    /// Makes the next [`Bucket::check`] look for a later backup of the metadata again.
+    pub fn doubt_metadata(&self) {
+        self.is_current.store(false, Ordering::Relaxed);
     }
 
     /// What does not work as the settings may suggest, as far as the calls so far have shown.

@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 
 use super::cache::{Cache, Need, Wake};
 use super::plan::{self, Local, Planner};
-use super::{Manifest, Piece, Version};
+use super::{Manifest, RemoteSegment, Version};
 use crate::config::{StoreConfig, TopicConfig};
 use crate::log::SegmentSummary;
 use crate::types::Offset;
@@ -17,18 +17,18 @@ fn at(offset: i64) -> Offset {
     Offset::new(offset).unwrap()
 }
 
-/// Pieces of ten records and 100 bytes. Each was written and uploaded at the time of its first offset.
+/// Remote segments of ten records and 100 bytes. Each was written and uploaded at the time of its first offset.
 fn manifest(starts: &[i64]) -> Manifest {
-    let piece = |start: &i64| Piece {
+    let remote_segment = |start: &i64| RemoteSegment {
         start: at(*start),
         end: at(start + 10),
         size_bytes: 100,
         largest_timestamp: *start,
         uploaded_ms: *start,
-        ..Piece::default()
+        ..RemoteSegment::default()
     };
-    let pieces: Vec<_> = starts.iter().map(piece).collect();
-    Manifest { start: pieces[0].start, end: pieces.last().unwrap().end, pieces, ..Manifest::default() }
+    let remote_segments: Vec<_> = starts.iter().map(remote_segment).collect();
+    Manifest { start: remote_segments[0].start, end: remote_segments.last().unwrap().end, remote_segments, ..Manifest::default() }
 }
 
 /// A log from offset 0 to 40, whose last 100 bytes are not copied.
@@ -39,7 +39,7 @@ fn local() -> Local {
 }
 
 #[test]
-fn retention_by_time_goes_through_pieces_and_then_through_committed_segments() {
+fn retention_by_time_goes_through_remote_segments_and_then_through_committed_segments() {
     let manifest = &manifest(&[0, 10, 20]);
     let config = &TopicConfig { retention_ms: Some(100), ..TopicConfig::default() };
     let start = |local: &Local, now| Planner { manifest, local, config, now }.retained_from().get();
@@ -115,9 +115,9 @@ fn manifest_with_any_flipped_bit_or_missing_end_is_not_mistaken_for_another() {
 fn versions_are_ordered_as_numbers_and_foreign_names_have_none() {
     let version = |name| Version::of_manifest(name).unwrap();
     assert!(version("p/0.9.99.0-99") < version("p/0.10.1.0-0"));
-    assert_eq!(Version::of_piece("p/00000000000000000007-0.9.1.0-3.log"), Some(version("p/0.9.1.0-3")));
+    assert_eq!(Version::of_remote_segment("p/00000000000000000007-0.9.1.0-3.log"), Some(version("p/0.9.1.0-3")));
     for name in ["p/.DS_Store", "p/0.9.1.0-3.bak", "p/7-0.9.1.0-3 (copy).log"] {
-        assert_eq!((Version::of_manifest(name), Version::of_piece(name)), (None, None), "{name}");
+        assert_eq!((Version::of_manifest(name), Version::of_remote_segment(name)), (None, None), "{name}");
     }
 }
 

@@ -18,7 +18,8 @@ impl Operator {
         self.run(&format!("config set --topic {topic} {}", SETTINGS.join(" ")));
         self.until_all_describe(topic, ENABLE);
         if let Some(topic) = self.records.topics().get_mut(topic) {
-            (topic.is_tiered, topic.may_have_lost_tiering) = (true, false);
+            topic.is_tiered = true;
+topic.may_have_lost_tiering = false;
         }
         self.records.write_to_all(topic).await;
     }

@@ -189,7 +189,7 @@ fn partitions_load_over_few_connections_and_those_without_a_coordinator_do_not_s
             assert_eq!(member.acknowledge(offset..offset + 1, ACCEPT).await, ErrorCode::None);
         }
         let names_it = async || {
-            cluster.brokers[&1].admin("/readyz?verbose").1.contains("their state cannot be loaded or stored")
+            cluster.brokers[&1].admin("/readyz?verbose").1.contains("cannot be loaded or stored")
         };
         eventually("health names the partition", names_it).await;
         cluster.restart(3).await;

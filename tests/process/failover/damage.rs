@@ -103,7 +103,7 @@ async fn only_replica_with_new_disk_does_not_reuse_committed_offsets() {
     assert_eq!(producer.acked[0].0, 20);
     eventually("health reports both partitions", async || {
         let (code, text) = ketcd(&["cluster", "health", "-b", &bootstrap]);
-        let lost = "committed records of 1 partitions are lost, the first are t-0 from offset 0";
+        let lost = "committed records of 1 partition (t-0 from offset 0";
         (code != 0 && text.contains(lost) && text.contains("the first is never-written-0"))
             .then_some(())
             .ok_or(text)

@@ -41,7 +41,7 @@ async fn replicas_are_placed_on_different_nodes_and_a_rebalance_spreads_the_othe
     assert_eq!((sharing(&brokers[0], "new").await, sharing(&brokers[0], "grown").await), (0, 0));
 
     ask("topic reassign new 0=0,3,1 --wait").ok();
-    let is_warned = || ask("cluster health").stdout.contains("replicas of 1 partitions share a node");
+    let is_warned = || ask("cluster health").stdout.contains(") share a node");
     eventually("health warns", async || is_warned()).await;
     ask("cluster rebalance --wait").ok();
     eventually("the replicas are spread", async || sharing(&brokers[0], "new").await == 0 && !is_warned())

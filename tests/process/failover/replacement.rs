@@ -66,7 +66,7 @@ async fn replicas_move_back_under_another_controller_unless_an_operator_has_assi
     brokers.restart(3).await;
     until_replicas(&brokers, &[&[1, 2, 3], &[3, 2, 1], &[2, 1, 4]]).await;
 
-    let warning = "replicas of 1 partitions share a zone (broker.rack) although another zone has none, the first is t-2";
+    let warning = "replicas of 1 partition (t-2) share a zone (broker.rack) although another zone has none";
     let health = until_health(&brokers, "a warning", |health| {
         health.contains("  healthy") && health.contains(warning)
     })

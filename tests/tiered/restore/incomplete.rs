@@ -14,14 +14,14 @@ async fn give_up(tiered: &mut Tiered, said: &[&str]) {
 }
 
 #[test]
-fn missing_pieces_are_named_and_skipped_when_they_are_given_up() {
+fn missing_remote_segments_are_named_and_skipped_when_they_are_given_up() {
     run(1, &[], async |tiered| {
         let partition = tiered.create_evicted(&[1]).await;
         until_announced(tiered, &["t-0: offsets 0 to 5"]);
         lose_everything(tiered).await;
-        let last = tiered.piece(4, ".log");
+        let last = tiered.remote_segment(4, ".log");
         tiered.bucket.delete(&last);
-        tiered.bucket.put(&tiered.piece(0, ".log"), "short");
+        tiered.bucket.put(&tiered.remote_segment(0, ".log"), "short");
 
         give_up(tiered, &["offsets 0 to 1, because", "offsets 4 to 5, because", &last]).await;
         partition.write(6..9).await;
@@ -31,7 +31,7 @@ fn missing_pieces_are_named_and_skipped_when_they_are_given_up() {
 }
 
 #[test]
-fn partition_without_a_manifest_begins_again_when_it_is_given_up_and_its_pieces_stay() {
+fn partition_without_a_manifest_begins_again_when_it_is_given_up_and_its_remote_segments_stay() {
     run(1, &[], async |tiered| {
         let partition = tiered.create_evicted(&[1]).await;
         until_announced(tiered, &["t-0: offsets 0 to 5"]);
@@ -67,12 +67,12 @@ fn copy_that_has_listed_the_bucket_before_later_commits_restores_the_listed_reco
 }
 
 #[test]
-fn pieces_after_the_newest_manifest_are_named() {
+fn remote_segments_after_the_newest_manifest_are_named() {
     run(1, &[], async |tiered| {
         tiered.create_evicted(&[1]).await;
         until_announced(tiered, &["t-0: offsets 0 to 5"]);
         lose_everything(tiered).await;
         tiered.manifests().iter().skip(1).for_each(|name| tiered.bucket.delete(name));
-        until_announced(tiered, &["t-0: a manifest for 3 later pieces"]);
+        until_announced(tiered, &["t-0: a manifest for 3 later remote segments"]);
     });
 }

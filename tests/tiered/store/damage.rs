@@ -99,7 +99,7 @@ fn manifests_removed() {
 }
 
 #[test]
-fn long_manifest_needs_its_base_until_the_pieces_there_are_deleted() {
+fn long_manifest_needs_its_base_until_the_remote_segments_there_are_deleted() {
     run(1, &[], async |tiered| {
         let partition = tiered.create(&[1], &[]).await;
         partition.write(0..203).await;
@@ -108,7 +108,7 @@ fn long_manifest_needs_its_base_until_the_pieces_there_are_deleted() {
         partition.trim(3).await.unwrap();
         partition.until_local_start(206).await;
         tiered.cluster.stop(1);
-        let name = tiered.piece(202, ".base");
+        let name = tiered.remote_segment(202, ".base");
         let base = tiered.bucket.get(&name);
         assert!(tiered.bucket.get(&tiered.manifests().pop().unwrap()).len() < base.len() / 10);
 
@@ -204,12 +204,12 @@ fn log_with_other_records_of_the_same_epoch_is_not_evicted() {
 }
 
 #[test]
-fn flipped_bit_in_piece() {
+fn flipped_bit_in_remote_segment() {
     run(1, &[], async |tiered| {
         let partition = tiered.create_evicted(&[1]).await;
         // A value, the base offset that a batch's checksum does not cover, and the index.
         for (suffix, position) in [(".log", 200), (".log", 7), (".meta", 20)] {
-            let name = tiered.piece(2, suffix);
+            let name = tiered.remote_segment(2, suffix);
             let intact = tiered.flip(&name, position);
             tiered.restart(1).await;
             partition.assert_reads(0..2).await;

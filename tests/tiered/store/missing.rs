@@ -45,9 +45,9 @@ fn nothing_is_evicted_after_the_bucket_was_lost_and_a_new_one_gets_the_local_rec
 fn object_that_is_missing_or_cut_is_written_again_before_the_eviction() {
     let accidents: [fn(&Tiered); 5] = [
         |tiered| drop(tiered.flip(&tiered.manifests().pop().unwrap(), 40)),
-        |tiered| tiered.bucket.delete(&tiered.piece(2, ".log")),
-        |tiered| tiered.bucket.delete(&tiered.piece(4, ".meta")),
-        |tiered| tiered.bucket.put(&tiered.piece(0, ".log"), "short"),
+        |tiered| tiered.bucket.delete(&tiered.remote_segment(2, ".log")),
+        |tiered| tiered.bucket.delete(&tiered.remote_segment(4, ".meta")),
+        |tiered| tiered.bucket.put(&tiered.remote_segment(0, ".log"), "short"),
         |tiered| tiered.manifests().iter().for_each(|name| tiered.bucket.delete(name)),
     ];
     for accident in accidents {
@@ -61,20 +61,20 @@ fn object_that_is_missing_or_cut_is_written_again_before_the_eviction() {
 }
 
 #[test]
-fn new_leader_uploads_a_missing_piece_again_although_no_eviction_is_due() {
+fn new_leader_uploads_a_missing_remote_segment_again_although_no_eviction_is_due() {
     run(1, &[], async |tiered| {
         create_copied(tiered).await;
-        tiered.bucket.delete(&tiered.piece(2, ".log"));
+        tiered.bucket.delete(&tiered.remote_segment(2, ".log"));
         tiered.restart(1).await;
         tiered.until_only(&[0, 2, 4]);
     });
 }
 
 #[test]
-fn advice_for_a_lost_piece_gives_up_only_its_offsets() {
+fn advice_for_a_lost_remote_segment_gives_up_only_its_offsets() {
     run(1, &[], async |tiered| {
         let partition = tiered.create_evicted(&[1]).await;
-        tiered.bucket.delete(&tiered.piece(2, ".log"));
+        tiered.bucket.delete(&tiered.remote_segment(2, ".log"));
         partition.until_unreadable(2).await;
         partition.assert_reads(0..2).await;
         assert_eq!(tiered.command("topic trim t --partition 0 --unreadable 0-2 --yes").code, 1);
@@ -94,11 +94,11 @@ fn advice_for_a_lost_piece_gives_up_only_its_offsets() {
 }
 
 #[test]
-fn advice_for_a_damaged_piece_keeps_its_other_blocks() {
+fn advice_for_a_damaged_remote_segment_keeps_its_other_blocks() {
     run(1, &[], async |tiered| {
         let partition = tiered.create_large(10).await;
         partition.until_local_start(10).await;
-        tiered.flip(&tiered.piece(0, ".log"), 5_500_000);
+        tiered.flip(&tiered.remote_segment(0, ".log"), 5_500_000);
         partition.until_unreadable(5).await;
 
         tiered.follow_advice("remote_records_unreadable");
@@ -116,7 +116,7 @@ fn advice_for_a_lost_index_keeps_the_records_outside_of_transactions() {
         begin_transaction(&mut partition.leader().await, "t", "aborted", 600_000).await;
         eventually_blocking("the first segment is evicted", || tiered.segments(1)[0] > 0);
 
-        tiered.bucket.delete(&tiered.piece(0, ".meta"));
+        tiered.bucket.delete(&tiered.remote_segment(0, ".meta"));
         partition.until_unreadable(0).await;
         tiered.follow_advice("remote_records_unreadable");
         assert_eq!(tiered.consume("t"), [1, 2, 3, 4]);
@@ -141,7 +141,7 @@ fn earlier_manifest_applies_only_when_the_records_that_it_lacks_are_given_up() {
             tiered.cluster.restart(1).await;
             tiered.until_problem("remote_storage_failing");
             tiered.has_only(&[0, 2, 4, 6, 8]).unwrap();
-            let unlisted = tiered.piece(8, ".log");
+            let unlisted = tiered.remote_segment(8, ".log");
 
             tiered.follow_advice("remote_storage_failing");
             tiered.until_healthy();
@@ -156,7 +156,7 @@ fn earlier_manifest_applies_only_when_the_records_that_it_lacks_are_given_up() {
 }
 
 #[test]
-fn advice_for_a_lost_base_keeps_the_later_pieces_and_the_local_records() {
+fn advice_for_a_lost_base_keeps_the_later_remote_segments_and_the_local_records() {
     run(1, &[], async |tiered| {
         let partition = tiered.create(&[1], &[("local.retention.bytes", &bytes_of(7))]).await;
         partition.write(0..203).await;
@@ -166,8 +166,8 @@ fn advice_for_a_lost_base_keeps_the_later_pieces_and_the_local_records() {
         partition.until_local_start(200).await;
 
         tiered.cluster.stop(1);
-        tiered.bucket.delete(&tiered.piece(202, ".base"));
-        let unlisted = tiered.piece(2, ".log");
+        tiered.bucket.delete(&tiered.remote_segment(202, ".base"));
+        let unlisted = tiered.remote_segment(2, ".log");
         tiered.cluster.restart(1).await;
         tiered.follow_advice("remote_storage_failing");
 

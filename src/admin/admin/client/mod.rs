@@ -100,7 +100,8 @@ impl Cluster {
     /// Forgets what is out of date after a pause: metadata, coordinators, errors, and connections that a broker has closed. Continues
     /// with the connection `first` of a user, who has these `permissions`.
     pub fn resume(&mut self, first: BrokerConn, permissions: Option<Permissions>) {
-        (self.first, self.permissions) = (first, permissions);
+        self.first = first;
+self.permissions = permissions;
         self.metadata = MetadataResponse::default();
         self.coordinators.clear();
         self.gaps = Gaps::default();

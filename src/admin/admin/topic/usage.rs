@@ -5,7 +5,11 @@ use std::time::Duration;
 
 use crate::admin::client::offsets::{ByPartition, END};
 use crate::admin::prelude::*;
+use crate::client::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use crate::types::Clock;
+
+/// For more topics than this, or for none, brokers are asked for the sizes of all.
+const NAMED_TOPICS_MAX: usize = 100;
 
 /// What is measured.
 #[derive(Debug, Clone, Copy, Default)]
@@ -72,7 +76,8 @@ impl Usages {
     }
 
     async fn add_sizes(&mut self, cluster: &mut Cluster, topics: &[MetadataResponseTopic]) -> Outcome {
-        let request = DescribeLogDirsRequest::default().with_topics(None);
+        let is_few = (1..=NAMED_TOPICS_MAX).contains(&topics.len());
+let request = DescribeLogDirsRequest::default().with_topics(is_few.then(|| topics.iter().map(all_partitions).collect()));
         let requests = cluster.brokers().await?.into_iter().map(|broker| (broker, request.clone())).collect();
         for (broker, response) in cluster.poll_brokers(requests).await {
             let checked = response.and_then(|response| {
@@ -92,6 +97,11 @@ impl Usages {
         }
         Ok(())
     }
+}
+
+fn all_partitions(topic: &MetadataResponseTopic) -> DescribableLogDirTopic {
+    let partitions = topic.partitions.iter().map(|partition| partition.partition_index).collect();
+    DescribableLogDirTopic::default().with_topic(topic.name.clone().unwrap_or_default()).with_partitions(partitions)
 }
 
 fn replicas_on(broker: i32, topic: &MetadataResponseTopic) -> impl Iterator<Item = (String, i32)> {

@@ -165,7 +165,8 @@ pub struct RemoteExtent {
     pub start: Offset,
     pub end: Offset,
     pub size_bytes: u64,
-    pub pieces: usize,
+    #[serde(rename = "pieces")]
+    pub remote_segments: usize,
 }
 
 /// A stray log, as brokers report it to each other and to the command line.

@@ -299,7 +299,7 @@ enumeration! {
         /// Tiered partitions have 50,000 or more remote segments, whose list of 5 MB each new leader loads.
         ///
         /// Repair: Raise `segment.bytes` and `segment.ms`, or lower the retention.
-        RemotePiecesMany => "remote_pieces_many",
+        RemoteSegmentsMany => "remote_pieces_many",
         /// The cluster is the rehearsal of a restore, and does not change the bucket.
         ///
         /// Repair: Nothing is wrong. Remove the cluster when the [rehearsal](disaster-recovery.md#restore-from-the-bucket) is over.
@@ -328,7 +328,7 @@ impl ProblemKind {
             | Self::RemoteStorageSetup
             | Self::RemoteBackupIncomplete
             | Self::RemoteCopyBehind
-            | Self::RemotePiecesMany
+            | Self::RemoteSegmentsMany
             | Self::RemoteStorageReadOnly
             | Self::InterBrokerTlsRisk => Severity::Warning,
             _ => Severity::Failure,

@@ -267,9 +267,11 @@ proptest! {
         let held = |partitions: &[PartitionAssignment]| -> Vec<usize> {
             shares(&members, partitions).into_iter().map(|(replicas, _)| replicas).collect()
         };
-        let (before, after) = (held(&partitions), held(&applied(&partitions, &plan)));
+        let before = held(&partitions);
+        let after = held(&applied(&partitions, &plan));
         prop_assert!(after.iter().max().unwrap() - after.iter().min().unwrap() <= 1, "{:?}", after);
-        let (all, brokers) = (before.iter().sum::<usize>(), members.len());
+        let all = before.iter().sum::<usize>();
+        let brokers = members.len();
         let over: usize = before.iter().map(|count| count.saturating_sub(all.div_ceil(brokers))).sum();
         let under: usize = before.iter().map(|count| (all / brokers).saturating_sub(*count)).sum();
         prop_assert!(plan.copies() <= over.max(under), "{} copies for {:?}", plan.copies(), before);

@@ -74,7 +74,8 @@ impl Backup {
             }
             self.entries.extend(written.entries);
             self.revisions.extend(written.revisions);
-            (self.revision, self.taken_ms) = (written.revision, written.taken_ms);
+            self.revision = written.revision;
+self.taken_ms = written.taken_ms;
         }
     }
 }

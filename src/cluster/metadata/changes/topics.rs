@@ -14,6 +14,7 @@ use crate::metadata::keys::{
 };
 use crate::metadata::restore::held;
 use crate::metadata::tiers;
+use crate::metadata::session::Session;
 use crate::metadata::txn::{Guard, GuardedTxn, builders};
 use crate::types::{BrokerId, LeaderEpoch, Millis, TopicId, TopicName};
 
@@ -95,41 +96,34 @@ impl Metadata {
         &self,
         steps: BTreeMap<TopicId, DeletionStep>,
     ) -> BTreeMap<TopicId, Result<i64, MetadataError>> {
-        let topics: Vec<_> = steps.keys().copied().collect();
+        if steps.is_empty() {
+            return BTreeMap::new();
+        }
+
         let context = self.0.context.clone();
         let me = self.broker_id();
-        let steps = Vec::from_iter(steps);
+        let to_advance = Vec::from_iter(steps.clone());
         let advance = async move {
             // The replicas and ISRs come from the image. Outdated ones would name brokers that lack records.
-            if steps.iter().any(|(_, step)| matches!(step, DeletionStep::BeginWithUndo(_))) {
+            if to_advance.iter().any(|(_, step)| matches!(step, DeletionStep::BeginWithUndo(_))) {
                 context.catch_up().await?;
             }
+
             let session = Arc::clone(&context.session);
             let now_ms = context.clock.latest_ms();
             let decide = move |topic, step, now: &CurrentState<TopicValue>| match step {
                 DeletionStep::Begin => delete(topic, None, now),
-                DeletionStep::BeginWithUndo(ms) => {
-                    delete(topic, Some(now_ms..now_ms.saturating_add(ms)), now)
-                }
+                DeletionStep::BeginWithUndo(ms) => delete(topic, Some(now_ms..now_ms.saturating_add(ms)), now),
                 DeletionStep::Kept => Ok(edit(topic, now, |value| note_kept(value, me))),
                 DeletionStep::EndUndo => Ok(end_undo(topic, now)),
                 DeletionStep::Removed => Ok(edit(topic, now, |value| value.remaining.retain(|id| *id != me))),
-                DeletionStep::Finish => {
-                    if session.controller(&now.image).is_none() {
-                        return Err(MetadataError::NotController);
-                    }
-                    let (lease, epoch) = session.candidacy().ok_or(MetadataError::NotController)?;
-                    finish_deletion(
-                        topic,
-                        Guard::CreatedAt(now.bytes(&Key::Candidate(lease)), epoch.get()),
-                        now,
-                    )
-                }
+                DeletionStep::Finish => finish_deletion(topic, controller_guard(&session, now)?, now),
             };
-            Ok(context.change_topics(&steps, &decide).await)
+            Ok(context.change_topics(&to_advance, &decide).await)
         };
+
         let results = self.run(advance).await.and_then(|results| results);
-        results.unwrap_or_else(|error| topics.into_iter().map(|topic| (topic, Err(error.clone()))).collect())
+        results.unwrap_or_else(|error| steps.into_keys().map(|topic| (topic, Err(error.clone()))).collect())
     }
 
     /// Begins the deletion of a topic that is not in etcd, but has logs on the brokers `holders`. It continues like any other deletion.
@@ -406,3 +400,13 @@ fn check_assignment(topic: &TopicName, assignment: &[Vec<BrokerId>]) -> Result<(
     }
     Ok(())
 }
+
+/// Makes a transaction depend on this broker being the controller.
+fn controller_guard(session: &Session, now: &CurrentState<TopicValue>) -> Result<Guard, MetadataError> {
+    if session.controller(&now.image).is_none() {
+        return Err(MetadataError::NotController);
+    }
+    let (lease, epoch) = session.candidacy().ok_or(MetadataError::NotController)?;
+    Ok(Guard::CreatedAt(now.bytes(&Key::Candidate(lease)), epoch.get()))
+}
+

@@ -24,7 +24,7 @@ const LEAD_STEP: i64 = 1_000;
 
 /// The position of an etcd server in its raft log. `index` was read after `revision`.
 #[derive(Debug, Clone, Copy)]
-struct Position {
+struct RaftPosition {
     index: i64,
     revision: i64,
 }
@@ -60,9 +60,11 @@ impl Connector {
         change: impl FnOnce(&ClusterValue) -> Option<ClusterValue>,
     ) -> Result<bool, MetadataError> {
         let key = keys.bytes(&Key::Cluster);
-        let Some(stored) = self.read(key.clone()).await?.0 else { return Ok(false) };
+let (stored, _) = self.read(key.clone()).await?;
+let Some(stored) = stored else { return Ok(false) };
         let record = stored.decode::<ClusterValue>()?;
         let Some(next) = change(&record.value) else { return Ok(false) };
+
         let is_restore = next.restored_revision != record.value.restored_revision;
         let txn = GuardedTxn::new("change of the cluster's record")
             .when(Guard::Is(key.clone(), stored.value))
@@ -78,14 +80,15 @@ impl Connector {
     pub(in crate::metadata) async fn raft_lead(&self) -> Result<Option<IndexAheadOfRevision>, CallError> {
         let positions = self.call(|client: Client| async move {
             let mut client = client.maintenance_client();
-            let mut positions = [Position { index: 0, revision: 0 }; 2];
+            let mut positions = [RaftPosition { index: 0, revision: 0 }; 2];
             for position in &mut positions {
                 let status = client.status().await?;
                 let index = i64::try_from(status.raft_applied_index()).unwrap_or(i64::MAX);
-                *position = Position { index, revision: status.header().map_or(0, ResponseHeader::revision) };
+                *position = RaftPosition { index, revision: status.header().map_or(0, ResponseHeader::revision) };
             }
             Ok(positions)
         });
+
         match positions.await {
             Ok([first, second]) if first.index > 0 => Ok(Some(IndexAheadOfRevision {
                 at_least: first.index.saturating_sub(second.revision),
@@ -119,9 +122,11 @@ impl RestoreSigns {
         if self.was_restored(cluster) {
             return Some(self.mark(cluster));
         }
+
         let lead = self.lead.map(|lead| lead.at_least);
-        let known = cluster.raft_lead.map_or(i64::MIN, |known| known.saturating_add(LEAD_STEP));
-        lead.is_some_and(|lead| lead > known).then(|| ClusterValue { raft_lead: lead, ..cluster.clone() })
+let known = cluster.raft_lead.map_or(i64::MIN, |known| known.saturating_add(LEAD_STEP));
+let has_grown = lead.is_some_and(|lead| lead > known);
+has_grown.then(|| ClusterValue { raft_lead: lead, ..cluster.clone() })
     }
 
     /// The next value of the record if an operator accepts that etcd lacks changes. `newest`: the newest restore generation that is known.
@@ -135,7 +140,8 @@ impl RestoreSigns {
     fn mark(&self, cluster: &ClusterValue) -> ClusterValue {
         let raft_lead = self.lead.map(|lead| lead.at_least);
         let mut next = ClusterValue { restored_revision: self.revision, raft_lead, ..cluster.clone() };
-        next.continues([cluster.position(if self.was_restored(cluster) { self.snapshot_end } else { 0 })]);
+let continued_until = if self.was_restored(cluster) { self.snapshot_end } else { 0 };
+next.continues([cluster.position(continued_until)]);
         next
     }
 }

@@ -40,6 +40,7 @@ impl Fork {
         if position.restore() == fresh.position().restore() || is_before_all {
             return None;
         }
+
         let entry = fresh.history.iter().find(|entry| entry.restore() == position.restore());
         let common = entry.map_or(0, |entry| entry.revision);
         let is_renumbered = fresh.restore_generation != known.restore_generation;
@@ -59,10 +60,14 @@ impl Fork {
                     || fresh.held.contains_key(key)
             }
         };
+
         let mut differences = difference::between(known, fresh, defaults);
         differences.retain(|one| self.common < known.revision && is_lost(&one.cause));
         // The settings of a topic that the broker lacks are unknown. They are not the defaults, which may delete more.
-        differences.retain(|one| !matches!((&one.key, &one.cause), (Key::Config(_), Key::TopicById(id)) if known.is_gone(*id)));
+differences.retain(|one| {
+let is_setting_of_unknown_topic = matches!((&one.key, &one.cause), (Key::Config(_), Key::TopicById(id)) if known.is_gone(*id));
+!is_setting_of_unknown_topic
+});
         differences
     }
 }
@@ -114,6 +119,7 @@ pub(super) fn contradiction(
         let expected = known.cluster_id.to_string();
         return Some(MetadataError::ClusterIdMismatch { expected, found: found.to_owned() });
     }
+
     if fresh.restore_generation > known.restore_generation {
         return None;
     }
@@ -124,6 +130,7 @@ pub(super) fn contradiction(
         let lost = "lacks the last `ketcd meta restore`, which this node has seen".to_owned();
         return Some(MetadataError::ChangeRolledBack { lost });
     }
+
     let of_snapshot = snapshot_end.map(|end| Fork::of_snapshot(end, known));
     let lost = match of_snapshot.or_else(|| Fork::in_history(known, fresh)) {
         Some(fork) => fork.lost(known, fresh, &TopicDefaults::new()),
@@ -147,6 +154,7 @@ fn with_older_revisions(known: &ClusterImage, fresh: &ClusterImage) -> Vec<Diffe
     if !topics.chain(known.revisions.keys().cloned()).any(|key| is_older(&key)) {
         return Vec::new();
     }
+
     let mut differences = difference::between(known, fresh, &TopicDefaults::new());
     differences.retain(|one| is_older(&one.cause));
     differences

@@ -150,7 +150,9 @@ proptest! {
     fn prune_deletes_only_a_topic_that_an_apply_made_and_nobody_lists_or_has_released(
         steps in proptest::collection::vec((0..3_usize, 0..5, any::<bool>()), 1..25)
     ) {
-        let (mut model, mut lists, mut is_made) = (Model::default(), [false; 3], false);
+        let mut model = Model::default();
+        let mut lists = [false; 3];
+        let mut is_made = false;
         for (owner, what, prunes) in steps {
             let name = ["a", "b", "c"][owner];
             let pruned = match what {

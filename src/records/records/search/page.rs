@@ -119,7 +119,8 @@ impl<T> Page<T> {
         if let Some(cursor) = self.cursors.get_mut(&partition) {
             cursor.next =
                 if self.direction == Direction::Newer { window.end.min(cursor.limit) } else { window.start };
-            (cursor.passed, cursor.newest) = (cursor.seen, Millis::MIN);
+            cursor.passed = cursor.seen;
+cursor.newest = Millis::MIN;
         }
     }
 
@@ -128,7 +129,9 @@ impl<T> Page<T> {
         self.kept.retain(|(_, of, _), _| of.abs() != i64::from(partition));
         self.bytes = self.kept.values().map(|(_, bytes)| bytes).sum();
         if let Some(cursor) = self.cursors.get_mut(&partition) {
-            (cursor.next, cursor.limit, cursor.left_out) = (cursor.first, cursor.first, None);
+            cursor.next = cursor.first;
+cursor.limit = cursor.first;
+cursor.left_out = None;
         }
     }
 

@@ -154,7 +154,8 @@ fn indexes(path: &Path, batches: &BTreeMap<u64, BatchHeader>, verdict: &mut Segm
         Vec::new()
     });
     times(&entries, batches, end, &mut problems);
-    (verdict.index_entries, verdict.time_index_entries) = (offsets.len(), entries.len());
+    verdict.index_entries = offsets.len();
+verdict.time_index_entries = entries.len();
     verdict.problems.extend(problems);
 }
 

@@ -115,8 +115,11 @@ fn with_any_names(name: &str, text: &str) -> Result<File> {
 
 fn reduce_file(name: &str, mut file: FileDescriptorProto) -> Result<FileDescriptorProto> {
     ensure!(file.dependency.len() <= IMPORTS_MAX, "a file has more than {IMPORTS_MAX} imports");
-    (file.name, file.options, file.source_code_info) = (Some(name.to_owned()), None, None);
-    (file.service, file.extension) = (Vec::new(), Vec::new());
+    file.name = Some(name.to_owned());
+file.options = None;
+file.source_code_info = None;
+    file.service = Vec::new();
+file.extension = Vec::new();
     let scope = file.package().len();
     ensure!(scope <= NAME_BYTES_MAX, "a name is too long");
     reduce(&mut file.message_type, &mut file.enum_type, scope)?;
@@ -132,7 +135,8 @@ fn reduce(messages: &mut [DescriptorProto], enums: &mut [EnumDescriptorProto], s
     for message in messages {
         let scope = scope + 1 + message.name().len();
         ensure!(scope <= NAME_BYTES_MAX, "a name is too long");
-        (message.extension, message.extension_range) = (Vec::new(), Vec::new());
+        message.extension = Vec::new();
+message.extension_range = Vec::new();
         if let Some(options) = &mut message.options {
             let is_entry = options.map_entry() || options.uninterpreted_option.iter().any(marks_map_entry);
             // The crate panics at an entry without a key or a value.

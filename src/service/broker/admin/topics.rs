@@ -309,27 +309,40 @@ impl Admin {
         request: &Deletions,
     ) -> BTreeMap<TopicId, Result<(), ApiError>> {
         let image = self.cx.image();
-        let planned: Vec<_> = ids.into_iter().map(|id| (id, self.deletion_step(&image, id))).collect();
-        let steps = planned.iter().filter_map(|(id, step)| Some((*id, (*step.as_ref().ok()?)?)));
-        let mut written = self.cx.metadata.advance_deletions(steps.collect()).await;
-        let complete = planned.into_iter().map(|(id, step)| {
-            let written = written.remove(&id);
-            let topic = image.topics.get(&id);
-            async move {
-                let (Some(step), Some(written), Some(topic)) = (step?, written, topic) else {
-                    return self.delete_strays(id, request).await;
-                };
-                let revision = written?;
-                let what = format!("deleted topic {}", topic.name);
-                match step {
-                    DeletionStep::EndUndo => self.cx.audit(&request.who, what + " permanently", revision),
-                    _ => self.audit_topic(&request.who, request.are_many, &what, revision),
-                }
-                Ok(self.cx.wait_until_applied(revision, request.timeout).await?)
+        let mut results = BTreeMap::new();
+        let mut steps = BTreeMap::new();
+        let mut strays = Vec::new();
+        for id in ids {
+            match self.deletion_step(&image, id) {
+                Ok(Some(step)) => drop(steps.insert(id, step)),
+                Ok(None) => strays.push(id),
+                Err(error) => drop(results.insert(id, Err(error))),
             }
-            .map(move |result| (id, result))
+        }
+
+        let written = self.cx.metadata.advance_deletions(steps.clone()).await;
+        let of_topics = written.into_iter().map(|(id, written)| {
+            let is_permanent = matches!(steps.get(&id), Some(DeletionStep::EndUndo));
+            let name = image.topics.get(&id).map_or("", |topic| topic.name.as_str());
+            self.finish_deletion(name, is_permanent, written, request).map(move |result| (id, result))
         });
-        join_all(complete).await.into_iter().collect()
+        let of_strays = strays.into_iter().map(|id| self.delete_strays(id, request).map(move |result| (id, result)));
+
+        let (of_topics, of_strays) = tokio::join!(join_all(of_topics), join_all(of_strays));
+        results.extend(of_topics.into_iter().chain(of_strays));
+        results
+    }
+
+    /// Adds a deletion that was `written` to the audit trail, and waits until this broker has applied it.
+    async fn finish_deletion(&self, topic: &str, is_permanent: bool, written: Result<i64, MetadataError>, request: &Deletions) -> Result<(), ApiError> {
+        let revision = written?;
+        let what = format!("deleted topic {topic}");
+        if is_permanent {
+            self.cx.audit(&request.who, what + " permanently", revision);
+        } else {
+            self.audit_topic(&request.who, request.are_many, &what, revision);
+        }
+        Ok(self.cx.wait_until_applied(revision, request.timeout).await?)
     }
 
     /// What a request to delete a topic writes; `None` if the topic is not in etcd.

@@ -67,8 +67,8 @@ impl Coordinators {
         );
         let no_tasks: RunTask<ShareShard> = Box::new(|task| match task {});
         let share = ShareCoordinator::new((&groups.share).into(), (), image(), clock(), no_tasks);
-        let (creations, remote_ranges) = Default::default();
-        Arc::new(Self { cx, peers, admin, group, transaction, share, creations, remote_ranges })
+
+        Arc::new(Self { cx, peers, admin, group, transaction, share, creations: Mutex::default(), remote_ranges: RemoteRanges::default() })
     }
 
     /// Every coordinator of this broker.

@@ -131,7 +131,8 @@ impl BackupFiles {
         let Some(before) = self.present.take().filter(follows) else { return self.write_whole(image, now) };
         let change = Change::between(&before, image, now);
         small_file::append_secret(&self.directory.join(changes::FILE_NAME), &change.encode())?;
-        (self.present, self.has_changes) = (Some(Arc::clone(image)), true);
+        self.present = Some(Arc::clone(image));
+self.has_changes = true;
         Ok(())
     }
 
@@ -166,7 +167,8 @@ impl BackupFiles {
         small_file::replace_secret(&path, &Backup::encode_image(image, now))?;
         // Its records are older than the copy now.
         small_file::remove(&self.directory.join(changes::FILE_NAME))?;
-        (self.present, self.has_changes) = (Some(Arc::clone(image)), false);
+        self.present = Some(Arc::clone(image));
+self.has_changes = false;
         Ok(())
     }
 }

@@ -10,6 +10,8 @@ use bytes::Bytes;
 use ketcd_base::warn;
 
 use super::ShareGroups;
+use crate::types::BrokerId;
+
 use super::loaded::LeaderPartition;
 use crate::broker::admin::topics::TopicSpec;
 use crate::broker::errors::ApiError;
@@ -45,9 +47,9 @@ impl ShareGroups {
         let rules = self.delivery_rules(&slot.key.group);
         let mut letters: Vec<_> =
             source.loaded.inspect(|core| core.dead_letters(&rules).take(LETTERS_MAX).collect());
-        if image.has_dead_letters()
-            && let Some(topic) = DeadLetterTopic::of(image.group_config(&slot.key.group))
-        {
+
+let topic = if image.has_dead_letters() { DeadLetterTopic::of(image.group_config(&slot.key.group)) } else { None };
+if let Some(topic) = topic {
             match self.write_batch(source, topic, &letters).await {
                 Ok(written) => letters.truncate(written),
                 Err(ApiError { message: cause, .. }) => {
@@ -67,6 +69,7 @@ impl ShareGroups {
             }
             events::SHARE_RECORDS_DEAD_LETTERED.add(letters.len() as f64);
         }
+
         slot.letter_failures.end();
         let step = self.step(&slot.key.group, LockOwner::NONE);
         self.change(source, &step, |core, _| core.finish_dead_letters(&letters, topic.is_some()));
@@ -86,6 +89,7 @@ impl ShareGroups {
             let repair = format!("ketcd config set --topic {} {ENABLES_TOPIC}=true", target.name);
             return Err(ApiError::invalid(format!("it does not allow dead letters: run {repair}")));
         }
+
         let (records, end) = match letters.first() {
             Some(first) if topic.has_copies => read(source, first.offset).await?,
             _ => (Vec::new(), i64::MAX),
@@ -97,6 +101,7 @@ impl ShareGroups {
             letters: letters.iter().copied().take_while(|letter| letter.offset < end).collect(),
             records,
         });
+
         let mut bytes_max = config.max_message_bytes.min(config.segment_bytes) as usize;
         loop {
             // The records may be compressed, or not in memory.
@@ -124,6 +129,7 @@ impl ShareGroups {
                 "its name must begin with errors.deadletterqueue.topic.name.prefix, {prefix:?}"
             )));
         }
+
         if image.topic(name).is_none() && allowed.creates_topics {
             let configs = [(ENABLES_TOPIC, "true"), ("message.timestamp.type", "CreateTime")];
             let configs = BTreeMap::from(configs.map(|(key, value)| (key.to_owned(), value.to_owned())));
@@ -136,6 +142,7 @@ impl ShareGroups {
             };
             self.admin.create_topic(spec, false, TIMEOUT).await?;
         }
+
         let missing = || {
             ApiError::invalid(format!(
                 "it does not exist: run ketcd topic create {name} -c {ENABLES_TOPIC}=true"
@@ -150,6 +157,7 @@ impl ShareGroups {
         let leader = topic.partition(index).and_then(|state| election::leader_now(&self.cx.image(), state));
         let leader =
             leader.ok_or_else(|| ApiError::invalid(format!("its partition {index} has no leader")))?;
+
         if leader == self.cx.id() {
             let acks = Acks {
                 all_within: Some(TIMEOUT),
@@ -160,22 +168,27 @@ impl ShareGroups {
             partition.append_as_leader(batch, acks, AppendOptions::default()).await?;
             return Ok(());
         }
-        let partition = PartitionProduceData::default().with_index(index).with_records(Some(batch));
-        let data = TopicProduceData::default()
-            .with_name(TopicName(StrBytes::from_string(topic.name.to_string())))
-            .with_topic_id(topic.id.uuid())
-            .with_partition_data(vec![partition]);
-        let request = ProduceRequest::default().with_acks(-1).with_timeout_ms(TIMEOUT_MS.into());
-        let request = ReplicatedWrite { request: request.with_topic_data(vec![data]), timeout: TIMEOUT };
-        let response = self.peers.ask_leader(leader, &request).await.ok();
-        let reply = response.and_then(|mut response| response.responses.pop()?.partition_responses.pop());
-        let reply = reply
-            .ok_or_else(|| ApiError::invalid(format!("its leader, broker {leader}, does not respond")))?;
-        match ErrorCode::from_code(reply.error_code).unwrap_or(ErrorCode::UnknownServerError) {
-            ErrorCode::None => Ok(()),
-            code => Err(ApiError::new(code, reply.error_message.as_deref().unwrap_or(code.message()))),
-        }
-    }
+self.produce_at(leader, topic, index, batch).await
+}
+
+async fn produce_at(&self, leader: BrokerId, topic: &TopicImage, index: i32, batch: Bytes) -> Result<(), ApiError> {
+let partition = PartitionProduceData::default().with_index(index).with_records(Some(batch));
+let data = TopicProduceData::default()
+.with_name(TopicName(StrBytes::from_string(topic.name.to_string())))
+.with_topic_id(topic.id.uuid())
+.with_partition_data(vec![partition]);
+let request = ProduceRequest::default().with_acks(-1).with_timeout_ms(TIMEOUT_MS.into());
+let request = ReplicatedWrite { request: request.with_topic_data(vec![data]), timeout: TIMEOUT };
+
+let response = self.peers.ask_leader(leader, &request).await.ok();
+let reply = response.and_then(|mut response| response.responses.pop()?.partition_responses.pop());
+let reply = reply
+.ok_or_else(|| ApiError::invalid(format!("its leader, broker {leader}, does not respond")))?;
+match ErrorCode::from_code(reply.error_code).unwrap_or(ErrorCode::UnknownServerError) {
+ErrorCode::None => Ok(()),
+code => Err(ApiError::new(code, reply.error_message.as_deref().unwrap_or(code.message()))),
+}
+}
 }
 
 /// Reads batches from the offset `from` on. Also returns the offset below which the log has no other records.

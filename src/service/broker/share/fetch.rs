@@ -41,25 +41,21 @@ impl Fetch<'_> {
             let has_passed = |deadline| now >= deadline || self.share_groups.cx.stopping.is_cancelled();
             let mut steps = self.share_groups.steps_of(self.session);
             let all_due = self.session.mark_all_if_due(now);
-            let is_due = has_passed(self.time.deadline) || self.has_min_bytes(&mut steps).await;
-            let found = if is_due { self.acquire(&mut steps).await } else { Found::default() };
-            for (held, source, taking) in found.records {
-                deliver(&held, &source, taking, responses);
-            }
-            let new_errors = found.errors.iter().filter(|(held, error)| held.note(error.code)).count();
-            let deadline = self.time.until(!found.not_ready.iter().any(|held| self.is_in_first_load(held)));
-            if new_errors > 0 || has_passed(deadline) || responses.records > 0 {
-                // Beside records, a partition that is not ready is only silent: after an error the client asks for metadata.
-                let not_ready = if responses.records == 0 { found.not_ready } else { Vec::new() };
-                let errors: Vec<_> =
-                    not_ready.into_iter().map(|held| (held, NO_STATE.into())).chain(found.errors).collect();
-                for (held, error) in errors {
-                    responses.failed(held.id(), error).error = error.code;
-                }
-                return;
-            }
-            let wakes_at = if has_passed(self.time.deadline) { deadline } else { self.time.deadline };
-            self.wait(wakes_at.min(all_due)).await;
+
+let is_due = has_passed(self.time.deadline) || self.has_min_bytes(&mut steps).await;
+let found = if is_due { self.acquire(&mut steps).await } else { Found::default() };
+for (held, source, taking) in found.records {
+deliver(&held, &source, taking, responses);
+}
+
+let new_errors = found.errors.iter().filter(|(held, error)| held.note(error.code)).count();
+let deadline = self.time.until(!found.not_ready.iter().any(|held| self.is_in_first_load(held)));
+if new_errors > 0 || has_passed(deadline) || responses.records > 0 {
+return add_errors(found.not_ready, found.errors, responses);
+}
+
+let wakes_at = if has_passed(self.time.deadline) { deadline } else { self.time.deadline };
+self.wait(wakes_at.min(all_due)).await;
         }
     }
 
@@ -73,10 +69,11 @@ impl Fetch<'_> {
         let watch = &self.session.watch;
         let key = held.watch_key();
         held.slot.watches.add(watch, &key);
-        let source = self.share_groups.readable_source(self.asked, held)?;
-        Ok(source
-            .filter(|source| !source.loaded.is_late())
-            .inspect(|source| source.partition.watch(watch, &key)))
+
+let Some(source) = self.share_groups.readable_source(self.asked, held)? else { return Ok(None) };
+if source.loaded.is_late() { return Ok(None); }
+source.partition.watch(watch, &key);
+Ok(Some(source))
     }
 
     async fn has_min_bytes(&self, steps: &mut PendingWrites<'_>) -> bool {
@@ -85,6 +82,7 @@ impl Fetch<'_> {
         if lacking <= 1 {
             return true;
         }
+
         for held in self.session.marked() {
             match self.source(&held) {
                 Ok(Some(source)) => {
@@ -110,9 +108,10 @@ impl Fetch<'_> {
         let acquisition =
             Acquisition::new(request.max_records.into(), completes_batches, request.batch_size.into());
         let mut taking = AcquireRequest::new(acquisition, self.limits.max_bytes);
+
         for _ in 0..watch.marked() {
             let Some(held) = watch.take_first().and_then(|key| self.session.fetched(&key)) else { continue };
-            let source = match self.take(&held, steps, &mut taking).await {
+let source = match self.acquire_in(&held, steps, &mut taking).await {
                 Ok(Some(source)) => source,
                 failed => {
                     watch.mark(&held.watch_key());
@@ -123,6 +122,7 @@ impl Fetch<'_> {
                     continue;
                 }
             };
+
             let next = taking.of_next_partition();
             let is_complete = taking.is_complete();
             if taking.size_bytes > 0 {
@@ -141,14 +141,14 @@ impl Fetch<'_> {
     }
 
     /// Acquires records of one partition, if it is ready.
-    async fn take(
+async fn acquire_in(
         &self,
         held: &CachedPartition,
         steps: &mut PendingWrites<'_>,
         taking: &mut AcquireRequest,
     ) -> Result<Option<LeaderPartition>, FetchError> {
         let Some(source) = self.source(held)? else { return Ok(None) };
-        match source.take(steps, taking).await {
+match source.acquire(steps, taking).await {
             Err(error) if taking.size_bytes == 0 => {
                 *taking = taking.of_next_partition();
                 return Err(error);
@@ -169,6 +169,20 @@ impl Fetch<'_> {
     }
 }
 
+fn add_errors(
+not_ready: Vec<Arc<CachedPartition>>,
+mut errors: Vec<(Arc<CachedPartition>, FetchError)>,
+responses: &mut PartitionResponses,
+) {
+// Beside records, a partition that is not ready is only silent: after an error the client asks for metadata.
+if responses.records == 0 {
+errors.extend(not_ready.into_iter().map(|held| (held, NO_STATE.into())));
+}
+for (held, error) in errors {
+responses.failed(held.id(), error).error = error.code;
+}
+}
+
 fn deliver(
     held: &CachedPartition,
     source: &LeaderPartition,
@@ -181,6 +195,8 @@ fn deliver(
     source.partition.traffic().fetched(taking.size_bytes);
     metrics::count(Flow::FetchedRecords, records.unsigned_abs());
     metrics::count(Flow::FetchedBytes, taking.size_bytes as u64);
-    let response = responses.partition(held.id());
-    (response.records, response.acquired) = (taking.records, taking.acquisition.acquired);
+
+let response = responses.partition(held.id());
+response.records = taking.records;
+response.acquired = taking.acquisition.acquired;
 }

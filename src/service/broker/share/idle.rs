@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use tokio_util::sync::CancellationToken;
 
+use super::sessions::SessionId;
 use super::ShareGroups;
 use super::request::{Limits, ShareRequest};
 use super::sessions::ShareConnection;
@@ -21,21 +22,38 @@ use crate::protocol::messages::share_fetch::{AcknowledgedPartition, CLOSES, Shar
 use crate::protocol::messages::share_state::by_topic;
 use crate::replication::election;
 use crate::types::BrokerId;
+use crate::coordinator::share::STATE_TOPIC;
+use crate::metadata::image::ClusterImage;
+use crate::types::Offset;
 
 const INTERVAL: Duration = Duration::from_secs(2);
 /// Most requests that are under way.
 const REQUESTS_MAX: usize = 8;
 
+/// A search of the states finds the same as long as this stays the same.
+#[derive(PartialEq, Eq)]
+struct SearchedState {
+    revision: i64,
+    loaded_shards: usize,
+    /// Each change of a state is a record in one of these logs.
+    log_ends: Vec<Offset>,
+}
+
 /// Finds the states of this broker's share coordinator that need a load.
 pub async fn run(share_groups: Arc<ShareGroups>, stop: CancellationToken) {
+    let mut last_without_finds = None;
     let rounds = async {
         loop {
             tokio::time::sleep(INTERVAL).await;
             let image = share_groups.cx.image();
-            let mut keys = Vec::new();
-            if image.has_share_groups() {
-                share_groups.coordinators.share.inspect(|shard| keys.extend(shard.to_load(&image).cloned()));
+            let Some(state) = share_groups.state_to_search(&image) else { continue };
+            if last_without_finds.as_ref() == Some(&state) {
+                continue;
             }
+
+            let mut keys = Vec::new();
+            share_groups.coordinators.share.inspect(|shard| keys.extend(shard.to_load(&image).cloned()));
+            last_without_finds = keys.is_empty().then_some(state);
             share_groups.load_at_leaders(keys).await;
         }
     };
@@ -43,6 +61,18 @@ pub async fn run(share_groups: Arc<ShareGroups>, stop: CancellationToken) {
 }
 
 impl ShareGroups {
+    fn state_to_search(&self, image: &ClusterImage) -> Option<SearchedState> {
+        if !image.has_share_groups() {
+            return None;
+        }
+
+        let topic = self.cx.partitions.topic(STATE_TOPIC)?;
+        let log_ends = topic.partitions().map(|partition| partition.log().log_end_offset()).collect();
+        let mut loaded_shards = 0;
+        self.coordinators.share.inspect(|_| loaded_shards += 1);
+        Some(SearchedState { revision: image.events_revision, loaded_shards, log_ends })
+    }
+
     /// Asks the leaders once to load these share partitions, and waits for a short time.
     pub(super) async fn load_at_leaders(&self, keys: Vec<ShareKey>) {
         let image = self.cx.image();
@@ -54,6 +84,7 @@ impl ShareGroups {
                 requests.entry((leader, group)).or_default().push((topic, partition));
             }
         }
+
         let send = |((leader, group), partitions)| {
             let request = ShareFetch { topics: by_topic(partitions), ..ShareFetch::default() };
             self.fetch_nothing(leader, group, request)
@@ -68,10 +99,11 @@ impl ShareGroups {
             let limits = Some(Limits { max_wait: Duration::ZERO, max_bytes: 0 });
             let request = &request;
             let connection = &ShareConnection::default();
-            let asked = ShareRequest { id: (group, member), request, limits, permissions: None, connection };
+let asked = ShareRequest { id: SessionId { group, member }, request, limits, permissions: None, connection };
             let _ = self.share(asked).await;
         } else {
-            (request.group, request.member) = (Some(group), Some(member));
+request.group = Some(group);
+request.member = Some(member);
             let _ = self.peers.ask_broker(leader, &request).await;
         }
     }

@@ -68,10 +68,17 @@ enum Task {
 
 impl Loaded {
     pub fn new(leader_epoch: LeaderEpoch, state_epoch: i32, progress: Progress) -> Self {
-        let core = Mutex::new(SharePartition::new(progress));
-        let (stored, late, is_dropped, expires_sooner, running) = Default::default();
-        let expiry_ms = AtomicI64::new(Millis::MAX);
-        Self { leader_epoch, state_epoch, core, stored, late, is_dropped, expiry_ms, expires_sooner, running }
+Self {
+leader_epoch,
+state_epoch,
+core: Mutex::new(SharePartition::new(progress)),
+stored: AtomicU64::new(0),
+late: AtomicU64::new(0),
+is_dropped: AtomicBool::new(false),
+expiry_ms: AtomicI64::new(Millis::MAX),
+expires_sooner: Notify::new(),
+running: Mutex::default(),
+}
     }
 
     pub fn inspect<T>(&self, inspect: impl FnOnce(&SharePartition) -> T) -> T {
@@ -120,24 +127,25 @@ pub(super) struct PendingWrites<'a> {
 
 impl PendingWrites<'_> {
     /// Lets the locks of a share partition expire, and takes a step in it.
-    pub fn take<T>(
-        &mut self,
-        source: &LeaderPartition,
-        take: impl FnOnce(&mut SharePartition, &Step) -> T,
-    ) -> T {
-        let (taken, changed) = self.share_groups.change(source, &self.step, take);
-        if let Some(version) = changed {
-            self.changed.insert((source.slot.key.topic, source.slot.key.index), (source.clone(), version));
-        }
-        taken
+pub fn apply<T>(
+&mut self,
+source: &LeaderPartition,
+change: impl FnOnce(&mut SharePartition, &Step) -> T,
+) -> T {
+let (result, new_version) = self.share_groups.change(source, &self.step, change);
+if let Some(version) = new_version {
+self.changed.insert((source.slot.key.topic, source.slot.key.index), (source.clone(), version));
+}
+result
     }
 
     /// Waits until the changes are stored (rule G4), as long as the request may. Returns the partitions whose changes are not.
-    pub async fn not_stored(self, time: RequestTimes) -> Vec<PartitionId> {
+pub async fn wait_until_stored(self, time: RequestTimes) -> Vec<PartitionId> {
         let mut not_stored = Vec::new();
         for (id, (LeaderPartition { slot, loaded, .. }, version)) in self.changed {
             let has_ended = || (loaded.stored.load(SeqCst) >= version || loaded.is_dropped()).then_some(());
             slot.until(time, has_ended, || loaded.is_late()).await;
+
             loaded.late.fetch_max(version, SeqCst);
             // A dropped one counts even if the write has succeeded: its successor may have been loaded before that.
             if loaded.stored.load(SeqCst) < version || loaded.is_dropped() {
@@ -172,23 +180,26 @@ impl ShareGroups {
         &self,
         source: &LeaderPartition,
         step: &Step,
-        take: impl FnOnce(&mut SharePartition, &Step) -> T,
+change: impl FnOnce(&mut SharePartition, &Step) -> T,
     ) -> (T, Option<u64>) {
         let next = |core: &SharePartition| core.next_to_read(step, &Acquisition::ANY_RECORD);
         let loaded = &source.loaded;
         let mut core = source.loaded.core.lock();
         let before = core.version();
         let next_before = next(&core);
+
         let may_expire = loaded.expiry_ms.load(SeqCst) <= step.now_ms;
         if may_expire {
             events::SHARE_RECORDS_EXPIRED.add(core.expire(step) as f64);
         }
-        let taken = take(&mut core, step);
-        let version = Some(core.version()).filter(|now| *now != before);
+let result = change(&mut core, step);
+
+let version = (core.version() != before).then(|| core.version());
         let is_sooner = core.next_expiry_ms().is_some_and(|at| at < loaded.expiry_ms.fetch_min(at, SeqCst));
         let wakes = (may_expire || version.is_some()) && next(&core) != next_before;
         let given_up = core.take_discarded();
         drop(core);
+
         if wakes {
             source.slot.watches.grew(Readable::Committed, 1);
         }
@@ -199,13 +210,14 @@ impl ShareGroups {
             self.report_given_up(&source.slot, &given_up);
             self.start_tasks(source);
         }
-        (taken, version)
+(result, version)
     }
 
     fn report_given_up(&self, slot: &Slot, given_up: &[std::ops::Range<i64>]) {
         let Some(first) = given_up.first() else { return };
         let records: i64 = given_up.iter().map(|offsets| offsets.end - offsets.start).sum();
         events::SHARE_RECORDS_GIVEN_UP.add(records as f64);
+
         if let Some(kept_back) = self.lines.admit("given up", self.cx.clock.elapsed()) {
             warn!(
                 partition = self.share_partition_name(&slot.key),
@@ -247,6 +259,7 @@ impl ShareGroups {
                 Task::WriteDeadLetters => self.write_dead_letters(&source).await,
                 Task::Expire => self.expire(&source).await,
             };
+
             if let Some(pause) = pause {
                 let stops = self.cx.stopping.run_until_cancelled(tokio::time::sleep(pause)).await.is_none();
                 if (stops && task == Task::Store) || !source.leads() {
@@ -255,6 +268,7 @@ impl ShareGroups {
                     self.load_if_due(&source.slot, &source.partition, false);
                 }
             }
+
             let mut running = source.loaded.running.lock();
             if !self.has_work(&source.loaded, task) {
                 return running.retain(|other| *other != task);
@@ -269,6 +283,7 @@ impl ShareGroups {
         let wait = Duration::from_millis(left_ms).min(CHECK_INTERVAL);
         let wait = tokio::time::timeout(wait, loaded.expires_sooner.notified());
         let _ = self.cx.stopping.run_until_cancelled(wait).await?;
+
         self.change(source, &self.step(&source.slot.key.group, LockOwner::NONE), |core, _| {
             loaded.expiry_ms.store(core.next_expiry_ms().unwrap_or(Millis::MAX), SeqCst);
         });
@@ -297,6 +312,7 @@ impl ShareGroups {
                 loaded.set_dropped(slot);
             }
         }
+
         slot.changed.notify_waiters();
         pause
     }

@@ -12,38 +12,52 @@ use super::ShareGroups;
 use crate::coordinator::group::command::{Name, Partitions};
 use crate::coordinator::share::{STATE_TOPIC, ShareKey};
 use crate::protocol::messages::share_state::SummarizeState;
+use crate::types::LeaderEpoch;
 
 const INTERVAL: Duration = Duration::from_secs(3);
 
+/// A check has the same result as long as this stays the same.
+#[derive(PartialEq, Eq)]
+struct CheckedState {
+    /// Those of the partitions of the state topic.
+    leader_epochs: Vec<LeaderEpoch>,
+    groups: BTreeMap<Name, Arc<Partitions>>,
+}
+
 /// Checks the groups that this broker coordinates when they or the leaders of the states have changed, and until nothing is missing.
 pub async fn run(share_groups: Arc<ShareGroups>, stop: CancellationToken) {
+    let mut last_complete = None;
+    let mut suspected = Vec::new();
     let rounds = async {
-        let mut complete = None;
-        let mut suspected = Vec::new();
         loop {
             tokio::time::sleep(INTERVAL).await;
-            let image = share_groups.cx.image();
-            let Some(states) = image.topic(STATE_TOPIC) else { continue };
-            let mut groups = BTreeMap::new();
-            share_groups.coordinators.group.inspect(|shard| groups.extend(shard.share_partitions()));
-            let now = Some((states.partitions.iter().map(|it| it.leader_epoch).collect::<Vec<_>>(), groups));
-            if now != complete
-                && let Some((_, groups)) = &now
-            {
-                let (missing, is_complete) = share_groups.without_state(groups).await;
-                // A state is also missing for a moment while it is deleted.
-                suspected.retain(|key| missing.binary_search(key).is_ok());
-                *share_groups.lost.lock() = std::mem::replace(&mut suspected, missing);
-                complete = if is_complete { now } else { None };
+            let Some(state) = share_groups.state_to_check() else { continue };
+            if last_complete.as_ref() == Some(&state) {
+                continue;
             }
+
+            let (missing, is_complete) = share_groups.without_state(&state.groups).await;
+            // A state is also missing for a moment while it is deleted.
+            suspected.retain(|key| missing.binary_search(key).is_ok());
+            *share_groups.lost.lock() = std::mem::replace(&mut suspected, missing);
+            last_complete = is_complete.then_some(state);
         }
     };
     stop.run_until_cancelled(rounds).await;
 }
 
 impl ShareGroups {
+    fn state_to_check(&self) -> Option<CheckedState> {
+        let image = self.cx.image();
+        let leader_epochs = image.topic(STATE_TOPIC)?.partitions.iter().map(|it| it.leader_epoch).collect();
+
+        let mut groups = BTreeMap::new();
+        self.coordinators.group.inspect(|shard| groups.extend(shard.share_partitions()));
+        Some(CheckedState { leader_epochs, groups })
+    }
+
     /// The partitions that are known to have no state, in order; and whether all are known to have one.
-    async fn without_state(&self, groups: &BTreeMap<Name, Partitions>) -> (Vec<ShareKey>, bool) {
+    async fn without_state(&self, groups: &BTreeMap<Name, Arc<Partitions>>) -> (Vec<ShareKey>, bool) {
         let mut missing = Vec::new();
         let mut is_complete = true;
         for (group, partitions) in groups {
@@ -56,9 +70,10 @@ impl ShareGroups {
                 .map(|key| self.ask_once(key, SummarizeState { index: key.index, leader_epoch: 0 }, true));
             for (key, summary) in keys.iter().zip(join_all(summaries).await) {
                 is_complete &= summary.state_epoch > 0;
-                missing.extend((summary.error.is_none() && summary.state_epoch == 0).then(|| key.clone()));
+                if summary.error.is_none() && summary.state_epoch == 0 { missing.push(key.clone()); }
             }
         }
+
         missing.sort();
         (missing, is_complete)
     }

@@ -69,41 +69,44 @@ impl AcquireRequest {
         chunk: &Bytes,
         aborted: &[AbortedTransaction],
     ) -> Result<Option<i64>, ErrorCode> {
-        // Neighbours are sent as one piece.
-        let mut at = 0;
-        let mut piece = 0..0;
-        for batch in batch::split(chunk) {
-            let (header, _) = batch.map_err(|_| ErrorCode::CorruptMessage)?;
-            if !self.has_room_for(&header) {
-                self.is_cut = true;
-                return Ok(None);
-            }
-            if core.acquire(step, &mut self.acquisition, from, &log_batch(&header, aborted)) {
-                if piece.end == at && !piece.is_empty() {
-                    self.records.pop();
-                } else {
-                    piece.start = at;
-                }
-                piece.end = at + header.size_bytes();
-                self.records.push(chunk.slice(piece.clone()));
-                self.size_bytes += header.size_bytes();
-            }
-            (at, from) = (at + header.size_bytes(), header.next_offset());
-        }
+// Adjacent batches are sent as one slice.
+let mut position = 0;
+let mut slice = 0..0;
+for batch in batch::split(chunk) {
+let (header, _) = batch.map_err(|_| ErrorCode::CorruptMessage)?;
+if !self.has_room_for(&header) {
+self.is_cut = true;
+return Ok(None);
+}
+
+if core.acquire(step, &mut self.acquisition, from, &log_batch(&header, aborted)) {
+if slice.end == position && !slice.is_empty() {
+self.records.pop();
+} else {
+slice.start = position;
+}
+slice.end = position + header.size_bytes();
+self.records.push(chunk.slice(slice.clone()));
+self.size_bytes += header.size_bytes();
+}
+
+position += header.size_bytes();
+from = header.next_offset();
+}
         Ok(Some(from))
     }
 }
 
 impl LeaderPartition {
     /// Acquires records until `taking` has enough, or no more are available.
-    pub async fn take(
+pub async fn acquire(
         &self,
         steps: &mut PendingWrites<'_>,
         taking: &mut AcquireRequest,
     ) -> Result<(), FetchError> {
         let taken = self.read_and_take(steps, taking).await;
         if taking.size_bytes == 0 {
-            steps.take(self, |core, _| core.end_acquisition(&taking.acquisition));
+            steps.apply(self, |core, _| core.end_acquisition(&taking.acquisition));
         }
         taken
     }
@@ -118,8 +121,9 @@ impl LeaderPartition {
             if read.size_bytes == 0 {
                 break;
             }
+
             for chunk in &read.chunks {
-                match steps.take(self, |core, step| taking.take_chunk(core, step, from, chunk, &aborted))? {
+                match steps.apply(self, |core, step| taking.take_chunk(core, step, from, chunk, &aborted))? {
                     Some(next) => from = next,
                     None => return Ok(()),
                 }
@@ -137,7 +141,7 @@ impl LeaderPartition {
         enough: usize,
     ) -> Result<usize, FetchError> {
         let Some(from) = self.next_to_read(steps, &Acquisition::ANY_RECORD) else { return Ok(0) };
-        let end = end(&self.partition, &steps.step);
+let end = readable_end(&self.partition, &steps.step);
         let (read, _) = read(&self.partition, &steps.step, from, enough).await?;
         let is_cut = read.size_bytes > 0 && read.cursor.is_none_or(|cursor| cursor.offset() < end);
         Ok(if is_cut { enough } else { read.size_bytes })
@@ -145,7 +149,7 @@ impl LeaderPartition {
 
     fn next_to_read(&self, steps: &mut PendingWrites<'_>, acquisition: &Acquisition) -> Option<i64> {
         let log_start = self.partition.start_or_zero().get();
-        steps.take(self, |core, step| {
+        steps.apply(self, |core, step| {
             core.skip_to(log_start);
             core.next_to_read(step, acquisition)
         })
@@ -153,7 +157,7 @@ impl LeaderPartition {
 }
 
 /// The end of the records that the group may read.
-fn end(partition: &Partition, step: &Step) -> Offset {
+fn readable_end(partition: &Partition, step: &Step) -> Offset {
     let log = partition.log();
     if step.rules.read_committed { log.last_stable_offset() } else { log.high_watermark() }
 }
@@ -164,8 +168,9 @@ async fn read(
     from: i64,
     max_bytes: usize,
 ) -> Result<(Read, Vec<AbortedTransaction>), PartitionError> {
-    let end = end(partition, step);
+let end = readable_end(partition, step);
     let Some(from) = Offset::new(from).filter(|from| *from < end) else { return Ok(Default::default()) };
+
     let options = ReadOptions { max_bytes, min_one_batch: true, end, cursor: None };
     match read_with_aborted(partition, from, options, step.rules.read_committed).await {
         // The log start has just moved.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
+use super::sessions::SessionId;
 use super::ShareGroups;
 use super::fetch::Fetch;
 use super::loaded::{LeaderPartition, NO_STATE};
@@ -26,8 +27,7 @@ pub(super) const GRACE: Duration = Duration::from_secs(2);
 
 /// A checked request. A ShareAcknowledge has the form of a fetch without [`ShareRequest::limits`].
 pub struct ShareRequest<'a> {
-    /// Its group and its member.
-    pub id: (Name, Name),
+pub id: SessionId,
     pub request: &'a ShareFetch,
     pub limits: Option<Limits>,
     /// `None`: it may read every topic.
@@ -91,18 +91,21 @@ impl ShareGroups {
         let write_timeout = self.cx.broker_config().groups.share.write_timeout;
         let max_wait = asked.limits.map_or(write_timeout, |limits| limits.max_wait);
         let for_writes = RequestTimes { began, deadline: began + max_wait.min(write_timeout) };
+
         let mut ended = Vec::new();
         let entered = self.enter_share_session(&asked, &mut ended);
-        let lock_ms = self.delivery_rules(&asked.id.0).lock_ms;
+let lock_ms = self.delivery_rules(&asked.id.group).lock_ms;
         let mut responses = PartitionResponses { lock_ms, ..PartitionResponses::default() };
         if let Ok(session) = &entered {
             self.acknowledge(&asked, session, for_writes, &mut responses).await;
         }
+
         // ORDER: the last request of a session may acknowledge its records.
         for session in &ended {
             // If the write fails, their deliveries are not counted.
-            self.release_records(session).not_stored(for_writes).await;
+            self.release_records(session).wait_until_stored(for_writes).await;
         }
+
         let ShareFetch { session_epoch, max_records, max_bytes, .. } = *asked.request;
         match (&entered, asked.limits) {
             (Ok(session), Some(limits)) if session_epoch != CLOSES && max_records > 0 && max_bytes > 0 => {
@@ -166,24 +169,26 @@ impl ShareGroups {
                         continue;
                     }
                 };
+
                 let applied =
                     Acknowledgements::read(&partition.batches, asked.request.renews).and_then(|all| {
-                        steps.take(&source, |core, step| core.acknowledge(step, &all)).map(|()| count(&all))
+steps.apply(&source, |core, step| core.acknowledge(step, &all)).map(|()| record_metrics(&all))
                     });
                 let response = responses.partition(held.id());
                 if let Err((error, message)) = applied {
-                    (response.acknowledge_error, response.acknowledge_message) =
-                        (error, Some(message.to_owned()));
+response.acknowledge_error = error;
+response.acknowledge_message = Some(message.to_owned());
                 }
             }
         }
-        for id in steps.not_stored(time).await {
+
+        for id in steps.wait_until_stored(time).await {
             responses.partition(id).acknowledge_error = NO_STATE;
         }
     }
 }
 
-fn count(acknowledgements: &Acknowledgements) {
+fn record_metrics(acknowledgements: &Acknowledgements) {
     let count = |kind| acknowledgements.count(kind) as f64;
     events::SHARE_RECORDS_ACCEPTED.add(count(AcknowledgeType::Accept));
     events::SHARE_RECORDS_RELEASED.add(count(AcknowledgeType::Release));

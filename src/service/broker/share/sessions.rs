@@ -37,10 +37,15 @@ pub struct ShareSessions {
     numbers: AtomicU64,
 }
 
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SessionId {
+pub group: Name,
+pub member: Name,
+}
+
 #[derive(Default)]
 struct Table {
-    /// By group and member.
-    sessions: BTreeMap<(Name, Name), Arc<Session>>,
+sessions: BTreeMap<SessionId, Arc<Session>>,
     slots: BTreeMap<ShareKey, Weak<Slot>>,
     /// Their number after unused ones were last removed.
     slots_in_use: usize,
@@ -83,8 +88,11 @@ impl Session {
 
     /// The partition of a key of the watch, if the member fetches it.
     pub fn fetched(&self, key: &PartitionKey) -> Option<Arc<CachedPartition>> {
-        let ((TopicKey::Id(topic), index), state) = (key, self.state.lock()) else { return None };
-        state.partitions.get(&(*topic, *index)).filter(|held| !state.forgotten.contains(&held.id())).cloned()
+let TopicKey::Id(topic) = key.topic else { return None };
+let id = (topic, key.index);
+
+let state = self.state.lock();
+if state.forgotten.contains(&id) { None } else { state.partitions.get(&id).cloned() }
     }
 
     /// The fetched partitions in the watch.
@@ -117,7 +125,7 @@ impl CachedPartition {
     }
 
     pub fn watch_key(&self) -> PartitionKey {
-        (TopicKey::Id(self.slot.key.topic), self.slot.key.index)
+PartitionKey { topic: TopicKey::Id(self.slot.key.topic), index: self.slot.key.index }
     }
 
     /// Whether the outcome of a read differs from that of the previous one.
@@ -137,15 +145,26 @@ impl CachedPartition {
 
 /// The part of a connection that ends its share sessions when it is dropped.
 #[derive(Debug, Default)]
-pub struct ShareConnection(OnceLock<(Weak<ShareGroups>, u64)>);
+pub struct ShareConnection(OnceLock<KnownConnection>);
+
+/// A connection that has opened a session.
+#[derive(Debug)]
+struct KnownConnection {
+share_groups: Weak<ShareGroups>,
+number: u64,
+}
 
 impl Drop for ShareConnection {
-    fn drop(&mut self) {
-        let Some((share_groups, number)) = self.0.get() else { return };
-        let Some(share_groups) = share_groups.upgrade() else { return };
-        let ended = share_groups.sessions.table.lock().remove_where(|session| session.connection == *number);
-        ended.iter().for_each(|session| drop(share_groups.release_records(session)));
-    }
+fn drop(&mut self) {
+let Some(KnownConnection { share_groups, number }) = self.0.get() else { return };
+let Some(share_groups) = share_groups.upgrade() else { return };
+
+let ended = share_groups.sessions.table.lock().remove_where(|session| session.connection == *number);
+for session in &ended {
+// No request is left to wait for the writes.
+drop(share_groups.release_records(session));
+}
+}
 }
 
 impl ShareSessions {
@@ -171,11 +190,11 @@ impl Table {
         ended
     }
 
-    fn remove(&mut self, id: &(Name, Name)) -> Option<Arc<Session>> {
+fn remove(&mut self, id: &SessionId) -> Option<Arc<Session>> {
         self.sessions.remove(id).inspect(|session| self.bytes -= session.bytes())
     }
 
-    fn insert(&mut self, id: (Name, Name), session: Arc<Session>) {
+fn insert(&mut self, id: SessionId, session: Arc<Session>) {
         self.bytes += session.bytes();
         self.sessions.insert(id, session);
         if self.slots.len() > 2 * self.slots_in_use {
@@ -193,14 +212,16 @@ impl Table {
             let stays = partitions.get(id).is_some_and(|held| held.has_locks(session.holder));
             stays || partitions.remove(id).is_none()
         });
+
         for id in named(request) {
             if !partitions.contains_key(&id) || (fetches.is_some() && forgotten.remove(&id)) {
                 let held = self.hold(&session.group, id, fetches.unwrap_or_default());
-                forgotten.extend(fetches.is_none().then_some(id));
+if fetches.is_none() { forgotten.insert(id); }
                 session.watch.mark(&held.watch_key());
                 partitions.insert(id, Arc::new(held));
             }
         }
+
         let dropped =
             request.forgotten.iter().flat_map(|(topic, of)| of.iter().map(|index| (*topic, *index)));
         forgotten.extend(dropped.filter(|id| partitions.contains_key(id)));
@@ -240,18 +261,21 @@ impl ShareGroups {
         if table.sessions.get(id).is_some_and(|session| !is_next(session)) {
             return Err(ErrorCode::InvalidShareSessionEpoch);
         }
+
         let known = table.remove(id);
         let session = if request.session_epoch == OPENS {
             ended.extend(known);
-            Arc::new(Session {
-                group: id.0.clone(),
-                holder: LockOwner(sessions.next_number()),
-                connection: connection.0.get_or_init(|| (self.me.clone(), sessions.next_number())).1,
-                ..Session::default()
-            })
+let connection = connection.0.get_or_init(|| KnownConnection { share_groups: self.me.clone(), number: sessions.next_number() });
+Arc::new(Session {
+group: id.group.clone(),
+holder: LockOwner(sessions.next_number()),
+connection: connection.number,
+..Session::default()
+})
         } else {
             known.ok_or(ErrorCode::ShareSessionNotFound)?
         };
+
         let new = named(request).filter(|partition| session.held(*partition).is_none()).count();
         if table.sessions.len() >= sessions.sessions_max
             || table.bytes + session.bytes() + new * HELD_BYTES > sessions.bytes_max
@@ -259,6 +283,7 @@ impl ShareGroups {
             ended.push(session);
             return Err(ErrorCode::ShareSessionLimitReached);
         }
+
         table.change(&session, request, asked.limits.map(|_| self.cx.clock.elapsed()));
         if request.session_epoch == CLOSES {
             ended.push(Arc::clone(&session));
@@ -274,11 +299,9 @@ impl ShareGroups {
         let mut steps = self.steps_of(session);
         let all: Vec<_> = session.state.lock().partitions.values().cloned().collect();
         for held in all {
-            if let (Some(loaded), Ok(partition)) =
-                (held.slot.loaded.load_full(), find(&self.cx, &held.watch_key()))
-            {
+if let Some(loaded) = held.slot.loaded.load_full() && let Ok(partition) = find(&self.cx, &held.watch_key()) {
                 let source = LeaderPartition { partition, slot: Arc::clone(&held.slot), loaded };
-                steps.take(&source, SharePartition::release_all);
+                steps.apply(&source, SharePartition::release_all);
             }
         }
         steps

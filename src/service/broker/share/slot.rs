@@ -50,19 +50,17 @@ pub(super) struct Slot {
 
 impl Slot {
     pub fn new(key: ShareKey) -> Self {
-        let (loaded, is_loading, checked_at, watches, changed) = Default::default();
-        let (load_has_failed, state_failures, letter_failures) = Default::default();
-        Self {
-            key,
-            loaded,
-            is_loading,
-            load_has_failed,
-            checked_at,
-            watches,
-            changed,
-            state_failures,
-            letter_failures,
-        }
+Self {
+key,
+loaded: ArcSwapOption::empty(),
+is_loading: AtomicBool::new(false),
+load_has_failed: AtomicBool::new(false),
+checked_at: Mutex::default(),
+watches: FetchWaiters::default(),
+changed: Notify::new(),
+state_failures: Failures::default(),
+letter_failures: Failures::default(),
+}
     }
 
     /// The share partition, if it was loaded in this leader epoch and is not dropped.
@@ -105,6 +103,7 @@ impl ShareGroups {
         let checked_at = *slot.checked_at.lock();
         let usable = slot.usable(partition.check_leader(None)?);
         let loaded = if checked_at > held.since { usable } else { None };
+
         self.load_if_due(slot, &partition, loaded.is_none());
         Ok(loaded.map(|loaded| LeaderPartition { partition, slot: Arc::clone(slot), loaded }))
     }
@@ -125,6 +124,7 @@ impl ShareGroups {
         let began = self.cx.clock.elapsed();
         let loaded = self.load(&slot, &partition).await;
         slot.load_has_failed.store(loaded.is_err(), Ordering::SeqCst);
+
         match loaded {
             Ok(()) => *slot.checked_at.lock() = began,
             Err(error) => {
@@ -132,6 +132,7 @@ impl ShareGroups {
                 tokio::time::sleep(self.note_not_loaded(&slot, error)).await;
             }
         }
+
         slot.is_loading.store(false, Ordering::SeqCst);
         slot.wake();
     }
@@ -140,18 +141,19 @@ impl ShareGroups {
     fn note_not_loaded(&self, slot: &Slot, ApiError { code, message }: ApiError) -> Duration {
         // Clients can ask for any partition: that must neither flood the log (rule X13) nor fail health.
         let now = self.cx.clock.elapsed();
-        let has_none = code == ErrorCode::InvalidRequest;
-        if (has_none || slot.state_failures.are_any())
-            && let Some(kept_back) = self.lines.admit("not loaded", now)
-        {
-            let cause =
-                if has_none { "the group has no state there; `ketcd group seek` sets one" } else { &message };
+let has_no_state = code == ErrorCode::InvalidRequest;
+if (has_no_state || slot.state_failures.are_any())
+&& let Some(kept_back) = self.lines.admit("not loaded", now)
+{
+let cause =
+if has_no_state { "the group has no state there; `ketcd group seek` sets one" } else { &message };
             warn!(
                 partition = self.share_partition_name(&slot.key),
                 cause, kept_back, "a share partition cannot be loaded"
             );
-        }
-        if has_none { NO_STATE_PAUSE } else { slot.state_failures.add(now, message) }
+}
+
+if has_no_state { NO_STATE_PAUSE } else { slot.state_failures.add(now, message) }
     }
 
     /// Loads the share partition, unless the one in memory is current.
@@ -168,25 +170,30 @@ impl ShareGroups {
             }
             return Ok(());
         }
+
         // ORDER: the old one confirms no write that the new one has not read.
         if let Some(old) = slot.loaded.swap(None) {
             old.set_dropped(slot);
         }
+
         let valid_end = self.valid_end(slot, partition, epoch, &stored).await?;
         let read =
             ReadState { index, leader_epoch: epoch.get(), checked_epoch: stored.leader_epoch, valid_end };
         let state = self.ask_about(slot, read).await?;
         let mut progress = Progress::of(state.start_offset, &state.batches);
-        let begins = progress.start() == NO_START;
-        if begins {
+let is_first_read = progress.start() == NO_START;
+if is_first_read {
             let reset = self.delivery_rules(&slot.key.group).offset_reset;
             progress.skip_to(self.first_offset(partition, reset).await?);
         }
+
         let loaded = Arc::new(Loaded::new(epoch, state.state_epoch, progress));
-        if begins {
-            // Otherwise the next leader would begin at a later end of the log.
-            self.ask_about(slot, loaded.to_write(index).1).await?;
+if is_first_read {
+// Otherwise the next leader would begin at a later end of the log.
+let (_, write) = loaded.to_write(index);
+self.ask_about(slot, write).await?;
         }
+
         slot.loaded.store(Some(Arc::clone(&loaded)));
         slot.state_failures.end();
         let source = LeaderPartition { partition: Arc::clone(partition), slot: Arc::clone(slot), loaded };
@@ -212,6 +219,7 @@ impl ShareGroups {
             None
         };
         let end = epoch_end.map_or(log.log_end_offset(), |(_, end)| end).get();
+
         if has_gone_back || stored.start_offset > end {
             // A leader that does not know of its successor would find the same.
             self.cx.metadata.catch_up().await?;
@@ -220,6 +228,7 @@ impl ShareGroups {
                 return Err(ErrorCode::FencedLeaderEpoch.into());
             }
         }
+
         if stored.start_offset > end {
             let partition = self.share_partition_name(&slot.key);
             let from = stored.start_offset;

@@ -10,13 +10,13 @@ use crate::broker::context::BrokerContext;
 use crate::broker::context::health::LASTING;
 use crate::client::reports::{Message, Problem, ProblemKind};
 use crate::metadata::image::{ClusterImage, SelectedTopics};
-use crate::tier::{Failure, Loss, Status, Store, TierError, TierLeader, plan};
+use crate::tier::{Backlog, Failure, Loss, Status, Store, TierError, TierLeader, plan};
 use crate::types::TopicPartition;
 use crate::types::words::{count, count_with_first};
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// A manifest with this many pieces has about 5 MB.
-const PIECES_MAX: usize = 50_000;
+/// A manifest with this many remote segments has about 5 MB.
+const REMOTE_SEGMENTS_MAX: usize = 50_000;
 /// Copying is behind when a sealed segment has waited for this many times `remote.storage.request.timeout.ms`, and a round.
 const BEHIND_TIMEOUTS: u32 = 4;
 
@@ -47,7 +47,7 @@ pub(super) async fn run(cx: &BrokerContext, store: &Store, of_bucket: &Mutex<Opt
         cx.health.set(ProblemKind::RemoteStorageSetup, setup(store, is_unmarked));
         cx.health.set(ProblemKind::RemoteRecordsUnreadable, unreadable(&led));
         cx.health.set(ProblemKind::RemoteCopyBehind, behind(cx, &led));
-        cx.health.set(ProblemKind::RemotePiecesMany, many_pieces(&led));
+        cx.health.set(ProblemKind::RemoteSegmentsMany, many_remote_segments(&led));
         cx.health.set(ProblemKind::RemoteStorageReadOnly, read_only(&image));
 
         drop((image, led));
@@ -202,7 +202,7 @@ fn repair_of(TopicPartition { topic, partition }: &TopicPartition, Loss { offset
 fn behind(cx: &BrokerContext, led: &[Led]) -> Option<Problem> {
     let store = &cx.broker_config().store;
     let limit = store.request_timeout.saturating_mul(BEHIND_TIMEOUTS).saturating_add(store.task_interval);
-    let is_late = |(_, since)| cx.clock.elapsed().saturating_sub(since) > limit;
+    let is_late = |backlog: Backlog| cx.clock.elapsed().saturating_sub(backlog.since) > limit;
     let is_behind = |one: &&Led| {
         let has_backlog = one.status.failure.is_none() && one.status.backlog.is_some_and(is_late);
         has_backlog || one.leader.copy_lag() > one.leader.copy_lag_max().saturating_mul(2)
@@ -220,19 +220,19 @@ fn behind(cx: &BrokerContext, led: &[Led]) -> Option<Problem> {
     Some(problem)
 }
 
-fn many_pieces(led: &[Led]) -> Option<Problem> {
+fn many_remote_segments(led: &[Led]) -> Option<Problem> {
     let mut large =
-        led.iter().filter(|one| one.leader.manifest().is_some_and(|it| it.pieces.len() >= PIECES_MAX));
+        led.iter().filter(|one| one.leader.manifest().is_some_and(|it| it.remote_segments.len() >= REMOTE_SEGMENTS_MAX));
     let first = &large.next()?.name;
     let count = large.count() + 1;
 
     let partitions = count_with_first(count, "partition", first);
     let problem = Message {
-        fact: &format!("the bucket has {PIECES_MAX} or more remote segments for each of {partitions}"),
+        fact: &format!("the bucket has {REMOTE_SEGMENTS_MAX} or more remote segments for each of {partitions}"),
         consequence: "each new leader loads the list of all of them",
         repair: "raise segment.bytes and segment.ms, or lower the retention",
     }
-    .of(ProblemKind::RemotePiecesMany, count);
+    .of(ProblemKind::RemoteSegmentsMany, count);
     Some(problem)
 }
 

@@ -10,6 +10,7 @@ use super::context::partitions::Topic;
 use crate::client::reports::{RemoteExtent, TierReport};
 use crate::metadata::image::{ClusterImage, TopicImage};
 use crate::replication::Partition;
+use crate::tier::backup::Origin;
 use crate::tier::backup::{self, Version};
 use crate::tier::log_backup::LogRestore;
 use crate::tier::{Bucket as _, Marker, Owner, RemoteStorage, Tier, TierResult, prefix_of_generation};
@@ -74,7 +75,7 @@ impl Tiering {
             let at = image.last_backup();
             let last_backup = Version {
                 restore_generation: at.generation,
-                position: [at.restored_revision, at.revision],
+                origin: Origin::Metadata { restored_revision: at.restored_revision, revision: at.revision },
                 attempt: i64::MAX,
             };
             storage.store.set_owner(Owner {
@@ -141,7 +142,7 @@ fn report(partition: &Partition) -> Option<TierReport> {
             start,
             end: manifest.end.max(start),
             size_bytes: manifest.size_bytes(),
-            pieces: manifest.pieces.len(),
+            remote_segments: manifest.remote_segments.len(),
         }),
         uncopied_bytes: status.uncopied_bytes,
         oldest_uncopied_ms: status.oldest_uncopied_ms,

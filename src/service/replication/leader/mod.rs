@@ -252,7 +252,9 @@ impl Leader {
             } else if follower.in_isr && !in_isr {
                 // A former member must fetch again before it can join (rule L5): else a follower that hangs would leave and join
                 // repeatedly.
-                (follower.log_end, follower.last_fetch, follower.caught_up_at) = (None, None, None);
+                follower.log_end = None;
+follower.last_fetch = None;
+follower.caught_up_at = None;
                 awaits_fetch |= image.brokers.contains_key(id);
             }
             follower.in_isr = in_isr;

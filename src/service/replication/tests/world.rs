@@ -100,7 +100,9 @@ impl World {
     pub fn flags(&mut self, raw: i32, draining: bool, stopping: bool) {
         self.revision += 1;
         let broker = Arc::make_mut(self.image.brokers.get_mut(&BrokerId(raw)).unwrap());
-        (broker.draining, broker.stopping, broker.mod_revision) = (draining, stopping, self.revision);
+        broker.draining = draining;
+broker.stopping = stopping;
+broker.mod_revision = self.revision;
     }
 
     /// The broker and its current broker epoch.

@@ -461,7 +461,8 @@ impl Process {
 
     /// Sets the position of the watch and the etcd that it belongs to.
     pub fn watches(&mut self, cursor: usize, generation: u64) {
-        (self.cursor, self.generation) = (Some(cursor), generation);
+        self.cursor = Some(cursor);
+self.generation = generation;
     }
 
     /// Applies events of the watch.

@@ -26,7 +26,8 @@ impl Process {
         // Write the lease to the disk first: the next process must be able to end this registration (rule B7).
         disk.lease = lease;
         if mutated(Mutation::B2ProofEarly) {
-            (disk.precondition, disk.error) = (disk.precondition.map(|(_, epoch)| (self.boot, epoch)), false);
+            disk.precondition = disk.precondition.map(|(_, epoch)| (self.boot, epoch));
+disk.error = false;
         }
         let stopping = self.stop.as_ref().is_some_and(Stop::is_stopping);
         let value = self.live_value(self.draining || self.stop.is_some(), stopping);

@@ -15,11 +15,11 @@ use crate::log::testing::ANY_REASON;
 use crate::protocol::records::batch::BatchHeader;
 use crate::tier::fence::{Expected, Fence, Limits};
 use crate::tier::plan::{self, Comparison, Local, Planner};
-use crate::tier::{Block, Bucket as _, Manifest, Piece, PieceMeta, Term, TierError};
+use crate::tier::{Block, Bucket as _, Manifest, RemoteSegment, RemoteSegmentMeta, Term, TierError};
 use crate::types::{LeaderEpoch, Millis, Offset};
 
 pub const PREFIX: &str = "p";
-pub const LIMITS: Limits = Limits { recent_pieces: 3, manifests: 4 };
+pub const LIMITS: Limits = Limits { recent_remote_segments: 3, manifests: 4 };
 
 /// Epoch and offset identify a record.
 #[derive(Debug, Clone, Copy, Default)]
@@ -187,9 +187,9 @@ impl Leader {
             log.rolls.push(log.records.len());
         }
         for _ in 0..3 {
-            let missing = fence.missing().map(|(piece, _)| piece);
+            let missing = fence.missing().map(|(remote_segment, _)| remote_segment);
             let Some(offsets) =
-                self.plan(fence.wanted(), |planner| planner.next_piece(&self.shared.store_config, missing))
+                self.plan(fence.wanted(), |planner| planner.next_remote_segment(&self.shared.store_config, missing))
             else {
                 return;
             };
@@ -208,9 +208,9 @@ impl Leader {
         let last_crc = self.log.borrow().batch_before(index(end)).map(|batch| batch.crc);
         let largest_timestamp = records.last().unwrap().timestamp;
         let meta =
-            PieceMeta::new(vec![Block { end, largest_timestamp, ..Block::default() }], Vec::new(), None)
+            RemoteSegmentMeta::new(vec![Block { end, largest_timestamp, ..Block::default() }], Vec::new(), None)
                 .encode();
-        let piece = Piece {
+        let remote_segment = RemoteSegment {
             start,
             end,
             version: fence.begin_upload(),
@@ -221,11 +221,11 @@ impl Leader {
         };
 
         let store = &self.shared.store;
-        store.put(&piece.log_name(PREFIX), records.iter().map(|record| record.epoch).collect()).await?;
-        store.put(&piece.meta_name(PREFIX), meta.into()).await?;
+        store.put(&remote_segment.log_name(PREFIX), records.iter().map(|record| record.epoch).collect()).await?;
+        store.put(&remote_segment.meta_name(PREFIX), meta.into()).await?;
 
         self.shared.counters.borrow_mut().uploaded_again += u64::from(start < fence.wanted().end);
-        fence.add(piece, &epochs, last_crc);
+        fence.add(remote_segment, &epochs, last_crc);
         Ok(())
     }
 
@@ -240,8 +240,8 @@ impl Leader {
         let Some(end) = fence.verify(store, start..due_end).await.ok().filter(|end| *end > start) else {
             return;
         };
-        let evicted = confirmed.pieces_from(start).iter().take_while(|piece| piece.end <= end);
-        for (name, _) in evicted.flat_map(|piece| piece.objects(PREFIX)) {
+        let evicted = confirmed.remote_segments_from(start).iter().take_while(|remote_segment| remote_segment.end <= end);
+        for (name, _) in evicted.flat_map(|remote_segment| remote_segment.objects(PREFIX)) {
             let is_lost = vanished_before.contains_key(&name) && store.vanished.borrow().contains_key(&name);
             assert!(!is_lost, "the last copy of {name} is evicted");
         }

@@ -129,7 +129,7 @@ impl World {
         }
     }
 
-    /// Loses an object of one of the last pieces, whose records a log may still have.
+    /// Loses an object of one of the last remote segments, whose records a log may still have.
     fn lose_object(&mut self) {
         let mut names = self.shared.store.names(&format!("{PREFIX}/pieces"));
         names.retain(|name| !name.ends_with(".base"));
@@ -139,14 +139,14 @@ impl World {
     }
 
     /// The operator brings back only what the leader cannot upload again.
-    fn bring_evicted_pieces_back(&self) {
+    fn bring_evicted_remote_segments_back(&self) {
         let leader = self.leader();
         let Some(manifest) = leader.manifest.borrow().clone() else { return };
         let evicted = manifest
-            .pieces
+            .remote_segments
             .iter()
-            .filter(|piece| index(manifest.offsets_of(piece).start) < leader.log.borrow().start);
-        for (name, _) in evicted.flat_map(|piece| piece.objects(PREFIX)) {
+            .filter(|remote_segment| index(manifest.offsets_of(remote_segment).start) < leader.log.borrow().start);
+        for (name, _) in evicted.flat_map(|remote_segment| remote_segment.objects(PREFIX)) {
             self.shared.store.bring_back(&name);
         }
     }
@@ -241,18 +241,18 @@ impl World {
         );
         let Some(manifest) = manifest else { return };
         let mut next = expired_end;
-        for piece in &manifest.pieces {
+        for remote_segment in &manifest.remote_segments {
             let object =
-                self.shared.store.written(&piece.log_name(PREFIX)).expect("a listed piece is deleted");
-            let first = index(piece.start);
-            if index(piece.end) > expired_end {
-                assert_eq!(first.max(expired_end), next, "pieces overlap or have a gap");
+                self.shared.store.written(&remote_segment.log_name(PREFIX)).expect("a listed remote segment is deleted");
+            let first = index(remote_segment.start);
+            if index(remote_segment.end) > expired_end {
+                assert_eq!(first.max(expired_end), next, "remote segments overlap or have a gap");
                 assert_eq!(
                     object.get(next - first..),
-                    self.acknowledged.get(next..index(piece.end)),
-                    "a piece has other records"
+                    self.acknowledged.get(next..index(remote_segment.end)),
+                    "a remote segment has other records"
                 );
-                next = index(piece.end);
+                next = index(remote_segment.end);
             }
         }
         assert!(
@@ -268,7 +268,7 @@ impl World {
             self.step();
             if !self.leader().is_recovering.get() {
                 self.acknowledge();
-                self.bring_evicted_pieces_back();
+                self.bring_evicted_remote_segments_back();
             }
         }
     }
@@ -278,10 +278,10 @@ impl World {
         assert_eq!(self.leader().log.borrow().start, self.acknowledged.len(), "old records stay on the disk");
 
         let listed =
-            manifest.pieces.iter().flat_map(|piece| piece.objects(PREFIX)).map(|(name, _)| name).collect();
+            manifest.remote_segments.iter().flat_map(|remote_segment| remote_segment.objects(PREFIX)).map(|(name, _)| name).collect();
         let mut objects = self.shared.store.names(&format!("{PREFIX}/pieces"));
         let bases = objects.extract_if(.., |name| name.ends_with(".base")).count();
-        assert_eq!(objects, listed, "orphans stay, or a piece is not uploaded again");
+        assert_eq!(objects, listed, "orphans stay, or a remote segment is not uploaded again");
         assert!(bases <= 2 && self.manifests().len() <= LIMITS.manifests, "old manifests stay");
 
         let calls = self.shared.store.calls.get();
@@ -297,9 +297,9 @@ impl World {
         names
     }
 
-    /// Removes the newest manifests, or all. A new leader must not take the pieces that only those listed for orphans.
+    /// Removes the newest manifests, or all. A new leader must not take the remote segments that only those listed for orphans.
     fn remove_manifests(&mut self) {
-        let pieces = self.leader().manifest.borrow().as_ref().unwrap().pieces.clone();
+        let remote_segments = self.leader().manifest.borrow().as_ref().unwrap().remote_segments.clone();
         let lost = self.between(1, LIMITS.manifests);
         self.manifests().iter().rev().take(lost).for_each(|name| self.shared.store.lose(name));
 
@@ -313,10 +313,10 @@ impl World {
             self.tasks.retain_mut(|task| task.now_or_never().is_none());
         }
 
-        for piece in pieces.iter().filter(|piece| index(piece.end) > self.shared.expired_end.get()) {
+        for remote_segment in remote_segments.iter().filter(|remote_segment| index(remote_segment.end) > self.shared.expired_end.get()) {
             assert!(
-                self.shared.store.written(&piece.log_name(PREFIX)).is_some(),
-                "pieces without a manifest are deleted"
+                self.shared.store.written(&remote_segment.log_name(PREFIX)).is_some(),
+                "remote segments without a manifest are deleted"
             );
         }
         let leader = self.leader();

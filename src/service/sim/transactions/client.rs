@@ -214,7 +214,8 @@ impl Client {
             if let Some(Step::Produce { partition, .. }) = self.steps.pop_front() {
                 *self.sequences.entry(partition).or_default() += 1;
             }
-            (self.refusals, self.timeouts) = (0, 0);
+            self.refusals = 0;
+self.timeouts = 0;
             return NextAction::GoOn;
         }
         if is_retriable(code) {
@@ -236,7 +237,8 @@ impl Client {
 
     /// Aborts the transaction. If it does not end, the producer continues with another epoch, and only an instance that does not get one ends.
     fn gives_up(&mut self) -> NextAction {
-        (self.refusals, self.timeouts) = (0, 0);
+        self.refusals = 0;
+self.timeouts = 0;
         let resume = Step::Init { resumes: true };
         self.steps = match self.steps.front() {
             Some(Step::Init { .. }) | None => {

@@ -54,7 +54,8 @@ fn world_of(seed: u64) -> World {
     if random.chance(20) {
         // Markers of replaced coordinators arrive late, and the transactions of a producer share an epoch.
         world.network.weather = FaultRates { late: 25, lost: 0, repeated: 0 };
-        (world.fragile, world.has_old_clients_only) = (25, true);
+        world.fragile = 25;
+world.has_old_clients_only = true;
         return world;
     }
     let places = [

@@ -3,6 +3,7 @@
 mod extension;
 pub(super) mod listing;
 pub(super) mod scan;
+mod search;
 pub(super) mod verified_ranges;
 
 use std::ops::Range;
@@ -10,16 +11,13 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwapOption;
-use bytes::Bytes;
-use parking_lot::{FairMutex, FairMutexGuard, Mutex, RwLock};
+use parking_lot::{FairMutex, Mutex, RwLock};
 
-use self::scan::{SegmentEnd, next_position};
+use self::scan::SegmentEnd;
 use self::verified_ranges::{CheckedRanges, Damage};
 use super::error::{ReadError, Unusable};
 use super::format::index::{OffsetEntry, OffsetIndex, TimeEntry};
-use super::format::offset;
 use super::producers::transactions::AbortedTransaction;
-use crate::protocol::records::batch::BatchHeader;
 use crate::sys::{DataFile, Map, SendableFile};
 use crate::types::Millis;
 
@@ -180,58 +178,6 @@ impl Segment {
         self.largest_timestamp.store(timestamp, Ordering::Relaxed);
     }
 
-    /// The start of the damage, if any was found.
-    pub fn damage(&self) -> Option<Arc<Damage>> {
-        self.damage.load_full()
-    }
-
-    /// Stores damage, unless it begins at or after known damage. Returns whether it is stored.
-    pub fn set_damage(&self, damage: Damage) -> bool {
-        let damage = Arc::new(damage);
-        let is_earlier =
-            |known: &Option<Arc<Damage>>| known.as_ref().is_none_or(|known| damage.position < known.position);
-        is_earlier(
-            &self
-                .damage
-                .rcu(|known| if is_earlier(known) { Some(Arc::clone(&damage)) } else { known.clone() }),
-        )
-    }
-
-    /// The batches in `range` from the first one that must be checked before it is read; `None` if all were recently appended or
-    /// checked.
-    pub fn unchecked(&self, range: Range<u32>) -> Option<Range<u32>> {
-        let end = range.end.min(self.written_from.load(Ordering::Relaxed));
-        let start = if range.start < end { self.checked.lock().end_from(range.start) } else { end };
-        (start < end).then_some(start..range.end)
-    }
-
-    /// To be called periodically. All batches must be checked again, except those that were appended since the last call.
-    pub fn expire_checks(&self) {
-        self.forget_checks(self.size_at_last_expiry.swap(self.size_bytes(), Ordering::Relaxed));
-    }
-
-    /// To be called before `range` is loaded. If a part of it needs no check but was evicted, the disk may return other bytes than those
-    /// that were checked. Then all batches must be checked again, because Linux loads more than it is asked for.
-    pub fn forget_checks_if_evicted(&self, map: &Map, range: Range<u32>) {
-        let end = self.unchecked(range.clone()).map_or(range.end, |unchecked| unchecked.start);
-        if !map.is_resident(range.start as usize..end as usize) {
-            self.forget_checks(self.size_bytes());
-        } else if !self.is_active.load(Ordering::Relaxed) {
-            // Nothing keeps the last appends of a sealed segment in memory either.
-            self.written_from.fetch_max(self.size_bytes(), Ordering::Relaxed);
-        }
-    }
-
-    fn forget_checks(&self, written_before: u32) {
-        *self.checked.lock() = CheckedRanges::default();
-        self.written_from.fetch_max(written_before, Ordering::Relaxed);
-    }
-
-    /// Waits until no other thread checks batches of this segment: it may check the same ones.
-    pub fn begin_check(&self) -> FairMutexGuard<'_, ()> {
-        self.checking.lock()
-    }
-
     /// Whether nothing is left to prepare for a read of `range`. Only its last page is probed. A range that continues in the next segment is
     /// not ready.
     pub fn is_ready(&self, range: Range<u32>) -> bool {
@@ -248,11 +194,6 @@ impl Segment {
     /// `None` if a job reads ahead in this segment. Otherwise the caller's job does, until it drops the result.
     pub fn begin_read_ahead(self: &Arc<Self>) -> Option<ReadAheadGuard> {
         (!self.reads_ahead.swap(true, Ordering::Acquire)).then(|| ReadAheadGuard(Arc::clone(self)))
-    }
-
-    /// Marks the batches in `range` as checked.
-    pub fn note_checked(&self, range: Range<u32>) {
-        self.checked.lock().add(range);
     }
 
     /// The open file, if the segment is active or not synced.
@@ -396,123 +337,6 @@ impl Segment {
         Err(BlockingIo::Pages(Arc::clone(self), range))
     }
 
-    /// The position of the batch with `offset`, or the end of the segment if all batches end before it.
-    pub fn position_of(self: &Arc<Self>, map: &Map, offset: i64) -> Result<u32, BlockingIo> {
-        let (end_offset, end_position) = self.tail();
-        if offset >= end_offset {
-            return Ok(end_position);
-        }
-        self.walk(map, self.floor(offset)?, offset)
-    }
-
-    /// The position from the index where a search for `offset` begins.
-    fn floor(self: &Arc<Self>, offset: i64) -> Result<u32, BlockingIo> {
-        let relative = u32::try_from((offset - self.base_offset).max(0)).unwrap_or(u32::MAX);
-        let floor = self.with_index(|index| index.floor_by_offset(relative));
-        Ok(floor.ok_or_else(|| BlockingIo::Segment(Arc::clone(self)))?.map_or(0, |entry| entry.position))
-    }
-
-    /// The first batch at or after `position` that ends at or after `offset`.
-    fn walk(self: &Arc<Self>, map: &Map, mut position: u32, offset: i64) -> Result<u32, BlockingIo> {
-        let end_position = self.size_bytes();
-        while position < end_position {
-            let header = self.header_at(map, position, end_position)?;
-            if header.last_offset() >= offset {
-                return Ok(position);
-            }
-            position = next_position(position, &header);
-        }
-        Ok(end_position)
-    }
-
-    /// The position of the batch with `offset`, which must be in the segment. If index and headers do not lead to that batch, they
-    /// are checked first: base offsets have no checksum, and a wrong one could hide a batch. With `is_compacted` the batch may be
-    /// missing; then this returns the next one.
-    pub fn position_with(
-        self: &Arc<Self>,
-        map: &Map,
-        offset: i64,
-        is_compacted: bool,
-    ) -> Result<u32, BlockingIo> {
-        let floor = self.floor(offset)?;
-        let position = self.walk(map, floor, offset)?;
-        let (end_offset, end_position) = self.tail();
-        let leads_there = position < end_position
-            && self.header_at(map, position, end_position)?.base_offset <= offset.max(self.base_offset);
-        // A correct entry leads to a batch before the offset.
-        let is_gap = is_compacted && (position > floor || floor == 0);
-        if leads_there || is_gap || offset >= end_offset {
-            return Ok(position);
-        }
-        let is_sealed = self.is_sealed();
-        let is_certain = if is_sealed {
-            self.index_checked.load(Ordering::Acquire)
-        } else {
-            self.unchecked(0..end_position).is_none()
-        };
-        match (is_certain, is_sealed) {
-            (false, _) => Err(BlockingIo::Check(Arc::clone(self), 0..end_position)),
-            (true, true) => Ok(position),
-            // The index may have been loaded from a file.
-            (true, false) => self.walk(map, 0, offset),
-        }
-    }
-
-    /// The last batch boundary at or before `limit`, searched from the boundary `from`, and the offset at that boundary.
-    pub fn boundary_before(
-        self: &Arc<Self>,
-        map: &Map,
-        from: u32,
-        limit: u32,
-    ) -> Result<(u32, Option<i64>), BlockingIo> {
-        let (_, end_position) = self.tail();
-        let floor = self.with_index(|index| index.floor_by_position(limit));
-        let floor = floor.ok_or_else(|| BlockingIo::Segment(Arc::clone(self)))?;
-        let mut position = floor.map_or(0, |entry| entry.position).max(from);
-        let mut next_offset = None;
-        while position < end_position {
-            let header = self.header_at(map, position, end_position)?;
-            let next = next_position(position, &header);
-            if next > limit {
-                return Ok((position, Some(header.base_offset)));
-            }
-            next_offset = Some(header.next_offset());
-            position = next;
-        }
-        Ok((position, next_offset))
-    }
-
-    /// The header of the batch at `position`, a boundary before `end_position`.
-    pub fn header_at(
-        self: &Arc<Self>,
-        map: &Map,
-        position: u32,
-        end_position: u32,
-    ) -> Result<BatchHeader, BlockingIo> {
-        let end = position.saturating_add(61).min(end_position);
-        if !self.is_hot(position) {
-            self.probe(map, position..end)?;
-        }
-        let bytes = map.get(position as usize..end as usize).unwrap_or_default();
-        let damaged = |reason: String| {
-            let segment = offset(self.base_offset);
-            BlockingIo::Failed(ReadError::Damaged { segment, position, reason: reason.into() })
-        };
-        let header = BatchHeader::parse(bytes).map_err(|error| damaged(error.to_string()))?;
-        if next_position(position, &header) > end_position {
-            return Err(damaged("the batch is longer than the segment".to_owned()));
-        }
-        Ok(header)
-    }
-
-    /// The whole batch at `position` and its header. May block on the disk.
-    pub fn batch_at(&self, map: &Map, position: u32) -> Option<(BatchHeader, Bytes)> {
-        let end = self.size_bytes() as usize;
-        let start = position as usize;
-        let header = BatchHeader::parse(map.get(start..end)?).ok()?;
-        let bytes = map.slice(start..start.checked_add(header.size_bytes())?)?;
-        (start + bytes.len() <= end).then_some((header, bytes))
-    }
 }
 
 fn pack(relative_offset: i64, position: u32) -> u64 {

@@ -2,10 +2,14 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use parking_lot::FairMutexGuard;
 
 use super::Segment;
 use crate::log::error::ReadError;
 use crate::log::format::offset;
+use crate::sys::Map;
 
 /// The most ranges per segment. With more readers at different positions, some ranges are checked again.
 const RANGES_MAX: usize = 16;
@@ -52,6 +56,62 @@ impl CheckedRanges {
     /// The first position from `start` on that is not checked.
     pub fn end_from(&self, start: u32) -> u32 {
         self.0.iter().rev().find(|known| known.contains(&start)).map_or(start, |known| known.end)
+    }
+}
+
+impl Segment {
+    /// The start of the damage, if any was found.
+    pub fn damage(&self) -> Option<Arc<Damage>> {
+        self.damage.load_full()
+    }
+
+    /// Stores damage, unless it begins at or after known damage. Returns whether it is stored.
+    pub fn set_damage(&self, damage: Damage) -> bool {
+        let damage = Arc::new(damage);
+        let is_earlier =
+            |known: &Option<Arc<Damage>>| known.as_ref().is_none_or(|known| damage.position < known.position);
+        let before = self.damage.rcu(|known| if is_earlier(known) { Some(Arc::clone(&damage)) } else { known.clone() });
+        is_earlier(&before)
+    }
+
+    /// The batches in `range` from the first one that must be checked before it is read; `None` if all were recently appended or
+    /// checked.
+    pub fn unchecked(&self, range: Range<u32>) -> Option<Range<u32>> {
+        let end = range.end.min(self.written_from.load(Ordering::Relaxed));
+        let start = if range.start < end { self.checked.lock().end_from(range.start) } else { end };
+        (start < end).then_some(start..range.end)
+    }
+
+    /// To be called periodically. All batches must be checked again, except those that were appended since the last call.
+    pub fn expire_checks(&self) {
+        self.forget_checks(self.size_at_last_expiry.swap(self.size_bytes(), Ordering::Relaxed));
+    }
+
+    /// To be called before `range` is loaded. If a part of it needs no check but was evicted, the disk may return other bytes than those
+    /// that were checked. Then all batches must be checked again, because Linux loads more than it is asked for.
+    pub fn forget_checks_if_evicted(&self, map: &Map, range: Range<u32>) {
+        let end = self.unchecked(range.clone()).map_or(range.end, |unchecked| unchecked.start);
+        if !map.is_resident(range.start as usize..end as usize) {
+            self.forget_checks(self.size_bytes());
+        } else if !self.is_active.load(Ordering::Relaxed) {
+            // Nothing keeps the last appends of a sealed segment in memory either.
+            self.written_from.fetch_max(self.size_bytes(), Ordering::Relaxed);
+        }
+    }
+
+    fn forget_checks(&self, written_before: u32) {
+        *self.checked.lock() = CheckedRanges::default();
+        self.written_from.fetch_max(written_before, Ordering::Relaxed);
+    }
+
+    /// Waits until no other thread checks batches of this segment: it may check the same ones.
+    pub fn begin_check(&self) -> FairMutexGuard<'_, ()> {
+        self.checking.lock()
+    }
+
+    /// Marks the batches in `range` as checked.
+    pub fn note_checked(&self, range: Range<u32>) {
+        self.checked.lock().add(range);
     }
 }
 

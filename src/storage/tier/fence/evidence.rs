@@ -6,16 +6,16 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::Fence;
-use super::read::{list_pieces, manifest_name, read};
+use super::read::{list_remote_segments, manifest_name, read};
 use crate::tier::error::{TierError, TierResult};
-use crate::tier::manifest::{Manifest, Piece, Version};
-use crate::tier::piece::PieceMeta;
+use crate::tier::manifest::{Manifest, RemoteSegment, Version};
+use crate::tier::remote_segment::RemoteSegmentMeta;
 use crate::tier::plan::{self, Planner};
 use crate::tier::store::{Bucket, Sizes};
 use crate::types::Offset;
 use crate::types::mutation::{Mutation, mutated};
 
-/// The most pieces of one eviction, so that the evidence for the first one is still fresh.
+/// The most remote segments of one eviction, so that the evidence for the first one is still fresh.
 const VERIFIED_MAX: usize = 32;
 
 /// What the metadata tells a new leader about the manifest.
@@ -49,27 +49,27 @@ impl Fence {
         let mut copied = Manifest::clone(&self.wanted);
         if let Some(unlisted) = self.last_unlisted(bucket, copied.end..local_start).await? {
             copied.end = unlisted.end;
-            copied.pieces.push(unlisted);
+            copied.remote_segments.push(unlisted);
         }
         let retained_from = Planner { manifest: &copied, ..planner }.retained_from();
         if retained_from < copied.end { Err(TierError::Gap(local_start)) } else { Ok(()) }
     }
 
-    /// Stands for the pieces in a `gap`, which a lost manifest may have listed, with the age of the last one.
-    async fn last_unlisted(&self, bucket: &impl Bucket, gap: Range<Offset>) -> TierResult<Option<Piece>> {
-        let name_at = |offset| Piece::names_from(&self.prefix, offset);
+    /// Stands for the remote segments in a `gap`, which a lost manifest may have listed, with the age of the last one.
+    async fn last_unlisted(&self, bucket: &impl Bucket, gap: Range<Offset>) -> TierResult<Option<RemoteSegment>> {
+        let name_at = |offset| RemoteSegment::names_from(&self.prefix, offset);
         let is_own_index = |name: &&String| {
-            name.ends_with(".meta") && Version::of_piece(name).is_some_and(|version| self.may_delete(version))
+            name.ends_with(".meta") && Version::of_remote_segment(name).is_some_and(|version| self.may_delete(version))
         };
 
-        let listed = list_pieces(bucket, &self.prefix).await?;
+        let listed = list_remote_segments(bucket, &self.prefix).await?;
         let last =
             listed.range(name_at(gap.start)..name_at(gap.end)).map(|(name, _)| name).rfind(is_own_index);
         let Some(name) = last else { return Ok(None) };
 
-        let meta = PieceMeta::download(bucket, name).await?;
+        let meta = RemoteSegmentMeta::download(bucket, name).await?;
         let largest_timestamp = meta.blocks.iter().map(|block| block.largest_timestamp).max().unwrap_or(-1);
-        Ok(Some(Piece { largest_timestamp, ..Piece::unknown(gap) }))
+        Ok(Some(RemoteSegment { largest_timestamp, ..RemoteSegment::unknown(gap) }))
     }
 
     /// Asks the store for the objects with these `offsets`, and returns the offset before which the log may evict them.
@@ -79,9 +79,9 @@ impl Fence {
         }
 
         let Some(manifest) = self.confirmed().cloned() else { return Ok(offsets.start) };
-        let is_due = |piece: &&Piece| piece.end <= offsets.end && !self.missing.contains_key(&piece.version);
-        let due: Vec<&Piece> =
-            manifest.pieces_from(offsets.start).iter().take_while(is_due).take(VERIFIED_MAX).collect();
+        let is_due = |remote_segment: &&RemoteSegment| remote_segment.end <= offsets.end && !self.missing.contains_key(&remote_segment.version);
+        let due: Vec<&RemoteSegment> =
+            manifest.remote_segments_from(offsets.start).iter().take_while(is_due).take(VERIFIED_MAX).collect();
         if due.is_empty() {
             return Ok(offsets.start);
         }
@@ -90,9 +90,9 @@ impl Fence {
         self.verify_manifest(bucket, &manifest).await?;
 
         let mut end = offsets.start;
-        for piece in due {
-            match self.verify_piece(bucket, piece).await {
-                Ok(()) => end = piece.end,
+        for remote_segment in due {
+            match self.verify_remote_segment(bucket, remote_segment).await {
+                Ok(()) => end = remote_segment.end,
                 // A store that throttles would otherwise never free the disks.
                 Err(TierError::Store(_)) if end > offsets.start => break,
                 Err(error) => return Err(error),
@@ -128,8 +128,8 @@ impl Fence {
         Ok(())
     }
 
-    async fn verify_piece(&mut self, bucket: &impl Bucket, piece: &Piece) -> TierResult {
-        for (name, size) in piece.objects(&self.prefix) {
+    async fn verify_remote_segment(&mut self, bucket: &impl Bucket, remote_segment: &RemoteSegment) -> TierResult {
+        for (name, size) in remote_segment.objects(&self.prefix) {
             if bucket.size_of(&name).await? != Some(size) {
                 self.request_listing();
                 return Err(TierError::Vanished(name));
@@ -139,24 +139,24 @@ impl Fence {
     }
 
     fn base_of(&self, manifest: &Manifest) -> Option<String> {
-        manifest.base.as_ref().map(|(_, name)| format!("{}/{name}", self.prefix))
+        manifest.base.as_ref().map(|base| format!("{}/{}", self.prefix, base.name))
     }
 
-    /// The pieces that the last listing has not shown whole, each with the object that it lacked.
-    pub fn missing(&self) -> impl Iterator<Item = (&Piece, &String)> {
+    /// The remote segments that the last listing has not shown whole, each with the object that it lacked.
+    pub fn missing(&self) -> impl Iterator<Item = (&RemoteSegment, &String)> {
         let missing =
-            self.wanted.pieces.iter().filter_map(|piece| Some((piece, self.missing.get(&piece.version)?)));
+            self.wanted.remote_segments.iter().filter_map(|remote_segment| Some((remote_segment, self.missing.get(&remote_segment.version)?)));
         missing.take(self.missing.len())
     }
 
     /// Updates [`Fence::missing`], and returns the listing.
     pub async fn find_missing(&mut self, bucket: &impl Bucket) -> TierResult<Sizes> {
-        let listed = list_pieces(bucket, &self.prefix).await?;
+        let listed = list_remote_segments(bucket, &self.prefix).await?;
         // A wrong bucket would lack everything.
         bucket.check().await?;
 
-        let missing = |piece: &Piece| Some((piece.version, piece.missing_object(&self.prefix, &listed)?));
-        self.missing = self.wanted.pieces.iter().filter_map(missing).collect();
+        let missing = |remote_segment: &RemoteSegment| Some((remote_segment.version, remote_segment.missing_object(&self.prefix, &listed)?));
+        self.missing = self.wanted.remote_segments.iter().filter_map(missing).collect();
         Ok(listed)
     }
 
@@ -181,12 +181,12 @@ impl Fence {
 
     fn discard_orphans(&mut self, listed: Sizes) {
         let bases = self.base_of(&self.wanted).into_iter().chain(self.earlier_base.clone());
-        let mut needed: BTreeSet<Version> = bases.filter_map(|name| Version::of_piece(&name)).collect();
-        needed.extend(self.wanted.pieces.iter().map(|piece| piece.version));
+        let mut needed: BTreeSet<Version> = bases.filter_map(|name| Version::of_remote_segment(&name)).collect();
+        needed.extend(self.wanted.remote_segments.iter().map(|remote_segment| remote_segment.version));
         needed.extend(self.uploading);
 
         for name in listed.into_keys() {
-            if let Some(version) = Version::of_piece(&name)
+            if let Some(version) = Version::of_remote_segment(&name)
                 && !needed.contains(&version)
                 && Some(version) > self.wanted.keeps_unlisted_before
                 && (self.may_delete(version) || mutated(Mutation::R3LaterTerm))

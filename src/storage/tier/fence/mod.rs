@@ -18,9 +18,9 @@ use bytes::Bytes;
 
 pub use self::evidence::Expected;
 use self::read::{CLAIM, manifest_name, manifests};
-pub use self::read::{list_pieces, manifest_without_base, newest_manifest};
+pub use self::read::{list_remote_segments, manifest_without_base, newest_manifest};
 use super::error::{TierError, TierResult};
-use super::manifest::{Manifest, Piece, Term, Version};
+use super::manifest::{Base, Manifest, RemoteSegment, Term, Version};
 use super::store::Bucket;
 use crate::log::Permit;
 use crate::log::format::leader_epochs::Epochs;
@@ -33,15 +33,15 @@ const CLAIMS_KEPT: usize = 8;
 /// The simulation has lower ones.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
-    /// With more pieces after its base, a manifest gets a new one: see [`Manifest::base`].
-    pub recent_pieces: usize,
+    /// With more remote segments after its base, a manifest gets a new one: see [`Manifest::base`].
+    pub recent_remote_segments: usize,
     /// So many of the last manifests stay, because a tool that copies the bucket reads an object long after it has listed it.
     pub manifests: usize,
 }
 
 impl Default for Limits {
     fn default() -> Self {
-        Self { recent_pieces: 100, manifests: 100 }
+        Self { recent_remote_segments: 100, manifests: 100 }
     }
 }
 
@@ -61,13 +61,13 @@ pub struct Fence {
     earlier_base: Option<String>,
     /// The name and the size of the last base that was read before an eviction.
     verified_base: Option<(String, u64)>,
-    /// The piece whose upload has not ended.
+    /// The remote segment whose upload has not ended.
     uploading: Option<Version>,
     /// Objects to delete when `wanted` is confirmed.
     garbage: Vec<String>,
     /// Objects may be missing, or left over from earlier leaders and failed uploads.
     needs_listing: bool,
-    /// For each piece that the last listing has not shown whole, the object that it lacked.
+    /// For each remote segment that the last listing has not shown whole, the object that it lacked.
     missing: BTreeMap<Version, String>,
     /// What a later leader has written.
     later: Option<Version>,
@@ -147,7 +147,7 @@ impl Fence {
         Ok(true)
     }
 
-    /// The version of a new piece. Its objects are no orphans until [`Fence::add`] or [`Fence::abandon_upload`].
+    /// The version of a new remote segment. Its objects are no orphans until [`Fence::add`] or [`Fence::abandon_upload`].
     pub const fn begin_upload(&mut self) -> Version {
         self.uploading = Some(self.next_version());
         self.version
@@ -158,46 +158,46 @@ impl Fence {
         self.request_listing();
     }
 
-    /// Adds an uploaded piece, whose records have these `epochs`, and whose last batch this checksum. It may replace a missing one.
-    pub fn add(&mut self, piece: Piece, epochs: &Epochs, last_crc: Option<u32>) {
-        if piece.end <= self.wanted.start {
+    /// Adds an uploaded remote segment, whose records have these `epochs`, and whose last batch this checksum. It may replace a missing one.
+    pub fn add(&mut self, remote_segment: RemoteSegment, epochs: &Epochs, last_crc: Option<u32>) {
+        if remote_segment.end <= self.wanted.start {
             // Its records were deleted during the upload.
             return self.abandon_upload();
         }
 
         self.uploading = None;
-        if piece.end <= self.wanted.end {
-            return self.replace(piece);
+        if remote_segment.end <= self.wanted.end {
+            return self.replace(remote_segment);
         }
 
         let manifest = Arc::make_mut(&mut self.wanted);
-        if manifest.pieces.is_empty() {
-            manifest.start = manifest.start.max(piece.start);
+        if manifest.remote_segments.is_empty() {
+            manifest.start = manifest.start.max(remote_segment.start);
             manifest.epochs.clear();
         }
         for (epoch, start) in epochs.entries() {
             manifest.epochs.assign(*epoch, *start);
         }
-        manifest.end = piece.end;
+        manifest.end = remote_segment.end;
         manifest.last_crc = last_crc;
-        manifest.pieces.push(piece);
+        manifest.remote_segments.push(remote_segment);
     }
 
-    /// Puts `piece` in the place of a gap, or of the piece that has its first offset. If that one is longer, its rest is missing.
-    pub(super) fn replace(&mut self, piece: Piece) {
+    /// Puts `remote_segment` in the place of a gap, or of the remote segment that has its first offset. If that one is longer, its rest is missing.
+    pub(super) fn replace(&mut self, remote_segment: RemoteSegment) {
         let manifest = Arc::make_mut(&mut self.wanted);
-        manifest.pieces.retain(|old| old.end <= piece.start || piece.end < old.end);
-        let index = manifest.pieces.partition_point(|old| old.end <= piece.start);
-        if let Some(next) = manifest.pieces.get_mut(index) {
-            next.start = next.start.max(piece.end);
+        manifest.remote_segments.retain(|old| old.end <= remote_segment.start || remote_segment.end < old.end);
+        let index = manifest.remote_segments.partition_point(|old| old.end <= remote_segment.start);
+        if let Some(next) = manifest.remote_segments.get_mut(index) {
+            next.start = next.start.max(remote_segment.end);
         }
-        manifest.pieces.insert(index, piece);
+        manifest.remote_segments.insert(index, remote_segment);
 
-        if manifest.end < piece.end {
-            manifest.end = piece.end;
+        if manifest.end < remote_segment.end {
+            manifest.end = remote_segment.end;
             manifest.last_crc = None;
         }
-        if manifest.base.as_ref().is_some_and(|(end, _)| piece.start < *end) {
+        if manifest.base.as_ref().is_some_and(|base| remote_segment.start < base.end) {
             self.retire_base();
         }
         self.request_listing();
@@ -213,17 +213,17 @@ impl Fence {
         manifest.end = manifest.end.max(start);
         manifest.epochs.truncate_from_start(start.get());
 
-        if let Some((_, expired)) = manifest.base.take_if(|(end, _)| *end <= start) {
+        if let Some(Base { name: expired, .. }) = manifest.base.take_if(|base| base.end <= start) {
             self.garbage.push(format!("{}/{expired}", self.prefix));
             self.garbage.extend(self.earlier_base.take());
         }
-        for piece in manifest.pieces.extract_if(.., |piece| piece.end <= start) {
-            self.garbage.extend([piece.log_name(&self.prefix), piece.meta_name(&self.prefix)]);
+        for remote_segment in manifest.remote_segments.extract_if(.., |remote_segment| remote_segment.end <= start) {
+            self.garbage.extend([remote_segment.log_name(&self.prefix), remote_segment.meta_name(&self.prefix)]);
         }
     }
 
     /// To be called when an operator gives up a lost manifest.
-    pub(super) fn keep_unlisted_pieces(&mut self) {
+    pub(super) fn keep_unlisted_remote_segments(&mut self) {
         Arc::make_mut(&mut self.wanted).keeps_unlisted_before = Some(self.version);
     }
 
@@ -240,7 +240,7 @@ impl Fence {
         self.check_not_replaced()?;
         // Nothing is written into a wrong bucket.
         bucket.check().await?;
-        if self.wanted.recent_pieces().len() > self.limits.recent_pieces {
+        if self.wanted.recent_remote_segments().len() > self.limits.recent_remote_segments {
             self.write_base(bucket).await?;
         }
 
@@ -281,7 +281,7 @@ impl Fence {
         }
     }
 
-    /// Lists all pieces in a new base. It lies among them, because it becomes garbage by the same rules.
+    /// Lists all remote segments in a new base. It lies among them, because it becomes garbage by the same rules.
     async fn write_base(&mut self, bucket: &impl Bucket) -> TierResult {
         let whole = Manifest { base: None, ..Manifest::clone(&self.wanted) };
         let name = format!("pieces/{:020}-{}.base", whole.end.get(), self.next_version());
@@ -289,13 +289,13 @@ impl Fence {
         written.inspect_err(|_| self.request_listing())?;
 
         self.retire_base();
-        Arc::make_mut(&mut self.wanted).base = Some((whole.end, name));
+        Arc::make_mut(&mut self.wanted).base = Some(Base { end: whole.end, name });
         Ok(())
     }
 
-    /// The next commit lists all pieces itself, or in a new base. The present one stays for the earlier manifests.
+    /// The next commit lists all remote segments itself, or in a new base. The present one stays for the earlier manifests.
     fn retire_base(&mut self) {
-        if let Some((_, name)) = Arc::make_mut(&mut self.wanted).base.take() {
+        if let Some(Base { name, .. }) = Arc::make_mut(&mut self.wanted).base.take() {
             self.garbage.extend(self.earlier_base.replace(format!("{}/{name}", self.prefix)));
         }
     }

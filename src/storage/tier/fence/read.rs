@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::tier::error::{TierError, TierResult, unless_lost};
-use crate::tier::manifest::{Manifest, Piece, Version};
+use crate::tier::manifest::{Base, Manifest, RemoteSegment, Version};
 use crate::tier::store::{Bucket, Sizes};
 use crate::types::mutation::{Mutation, mutated};
 
@@ -22,8 +22,8 @@ pub(super) async fn manifests(bucket: &impl Bucket, prefix: &str) -> TierResult<
     Ok(names.keys().filter_map(|name| Version::of_manifest(name)).collect())
 }
 
-/// The objects of a partition's pieces, and its bases.
-pub async fn list_pieces(bucket: &impl Bucket, prefix: &str) -> TierResult<Sizes> {
+/// The objects of a partition's remote segments, and its bases.
+pub async fn list_remote_segments(bucket: &impl Bucket, prefix: &str) -> TierResult<Sizes> {
     bucket.list(&format!("{prefix}/pieces")).await
 }
 
@@ -38,15 +38,15 @@ pub async fn newest_manifest(bucket: &impl Bucket, prefix: &str) -> TierResult<O
     read_newest(bucket, prefix).await
 }
 
-/// What is left if [`newest_manifest`] has lost only its base. One [`Piece::is_unknown`] stands for the pieces of that.
+/// What is left if [`newest_manifest`] has lost only its base. One [`RemoteSegment::is_unknown`] stands for the remote segments of that.
 pub async fn manifest_without_base(bucket: &impl Bucket, prefix: &str) -> TierResult<Option<Manifest>> {
     let Some(newest) = newest_version(bucket, prefix).await? else { return Ok(None) };
     let Some(mut manifest) = unless_lost(read(bucket, manifest_name(prefix, newest)).await)? else {
         return Ok(None);
     };
-    let Some((end, _)) = manifest.base.take() else { return Ok(None) };
+    let Some(Base { end, .. }) = manifest.base.take() else { return Ok(None) };
 
-    manifest.pieces.insert(0, Piece::unknown(manifest.start..end));
+    manifest.remote_segments.insert(0, RemoteSegment::unknown(manifest.start..end));
     Ok(Some(manifest))
 }
 
@@ -56,15 +56,15 @@ async fn newest_version(bucket: &impl Bucket, prefix: &str) -> TierResult<Option
 
 async fn read_newest(bucket: &impl Bucket, prefix: &str) -> TierResult<Option<Manifest>> {
     let Some(newest) = newest_version(bucket, prefix).await? else {
-        // A leader commits before its first upload. Taken for an empty tier, these pieces would be deleted as orphans (rule R7).
-        let pieces = list_pieces(bucket, prefix).await?;
-        let is_new = pieces.is_empty() || mutated(Mutation::R7AbsentIsEmpty);
+        // A leader commits before its first upload. Taken for an empty tier, these remote segments would be deleted as orphans (rule R7).
+        let remote_segments = list_remote_segments(bucket, prefix).await?;
+        let is_new = remote_segments.is_empty() || mutated(Mutation::R7AbsentIsEmpty);
         return if is_new { Ok(None) } else { Err(TierError::NoManifest(prefix.to_owned())) };
     };
     let mut manifest = read(bucket, manifest_name(prefix, newest)).await?;
-    if let Some((_, name)) = &manifest.base {
+    if let Some(Base { name, .. }) = &manifest.base {
         let base = read(bucket, format!("{prefix}/{name}")).await?;
-        manifest.pieces.splice(..0, base.pieces_from(manifest.start).iter().copied());
+        manifest.remote_segments.splice(..0, base.remote_segments_from(manifest.start).iter().copied());
     }
     Ok(Some(manifest))
 }

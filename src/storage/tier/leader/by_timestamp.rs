@@ -1,4 +1,4 @@
-//! Finds offsets by timestamp in the bucket. The manifest and the index of a piece lead to one block.
+//! Finds offsets by timestamp in the bucket. The manifest and the index of a remote segment lead to one block.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -9,12 +9,12 @@ use crate::log::{FoundOffset, find_in_batch};
 use crate::protocol::records::batch;
 use crate::tier::cache::Need;
 use crate::tier::error::{TierError, TierResult};
-use crate::tier::manifest::{Manifest, Piece};
-use crate::tier::piece::PieceMeta;
+use crate::tier::manifest::{Manifest, RemoteSegment};
+use crate::tier::remote_segment::RemoteSegmentMeta;
 use crate::types::{Millis, Offset, task};
 
 impl TierLeader {
-    /// The first record with at least `timestamp` in the pieces that begin before `local_start`.
+    /// The first record with at least `timestamp` in the remote segments that begin before `local_start`.
     pub async fn offset_for_timestamp(
         &self,
         timestamp: Millis,
@@ -23,7 +23,7 @@ impl TierLeader {
         self.search(|manifest| self.first_at(manifest, timestamp, local_start)).await
     }
 
-    /// The first record with the largest timestamp in those pieces, if that is `at_least`.
+    /// The first record with the largest timestamp in those remote segments, if that is `at_least`.
     pub async fn max_timestamp_offset(
         &self,
         at_least: Millis,
@@ -32,7 +32,7 @@ impl TierLeader {
         self.search(|manifest| self.first_of_largest(manifest, at_least, local_start)).await
     }
 
-    /// Repeats a search if retention or DeleteRecords has removed the piece that it was reading.
+    /// Repeats a search if retention or DeleteRecords has removed the remote segment that it was reading.
     async fn search<T, F: Future<Output = TierResult<T>>>(
         &self,
         search_in: impl Fn(Arc<Manifest>) -> F,
@@ -53,12 +53,12 @@ impl TierLeader {
         timestamp: Millis,
         local_start: Offset,
     ) -> TierResult<Option<FoundOffset>> {
-        for piece in evicted(&manifest.pieces, manifest.start..local_start) {
-            if piece.largest_timestamp < timestamp {
+        for remote_segment in evicted(&manifest.remote_segments, manifest.start..local_start) {
+            if remote_segment.largest_timestamp < timestamp {
                 continue;
             }
-            let mut from = piece.start.max(manifest.start);
-            let meta = self.index_of(piece, from).await?;
+            let mut from = remote_segment.start.max(manifest.start);
+            let meta = self.index_of(remote_segment, from).await?;
             for block in meta.blocks_from(from) {
                 if block.largest_timestamp >= timestamp
                     && let Some(found) = self.find_in_block(from, timestamp).await?
@@ -79,26 +79,26 @@ impl TierLeader {
         local_start: Offset,
     ) -> TierResult<Option<FoundOffset>> {
         let mut largest = at_least;
-        for piece in evicted(&manifest.pieces, manifest.start..local_start).iter().rev() {
-            if piece.start >= manifest.start {
-                largest = largest.max(piece.largest_timestamp);
-            } else if piece.largest_timestamp > largest {
-                largest = largest.max(self.largest_from(piece, manifest.start).await?);
+        for remote_segment in evicted(&manifest.remote_segments, manifest.start..local_start).iter().rev() {
+            if remote_segment.start >= manifest.start {
+                largest = largest.max(remote_segment.largest_timestamp);
+            } else if remote_segment.largest_timestamp > largest {
+                largest = largest.max(self.largest_from(remote_segment, manifest.start).await?);
             }
         }
         self.first_at(manifest, largest, local_start).await
     }
 
-    /// The largest timestamp of a piece whose records before `from` are deleted.
-    async fn largest_from(&self, piece: &Piece, from: Offset) -> TierResult<Millis> {
-        let meta = self.index_of(piece, from).await?;
+    /// The largest timestamp of a remote segment whose records before `from` are deleted.
+    async fn largest_from(&self, remote_segment: &RemoteSegment, from: Offset) -> TierResult<Millis> {
+        let meta = self.index_of(remote_segment, from).await?;
         let first = self.find_in_block(from, Millis::MAX).await?.map_or(-1, |found| found.timestamp);
         let later = meta.blocks_from(from).iter().skip(1);
         Ok(later.map(|block| block.largest_timestamp).fold(first, Millis::max))
     }
 
-    async fn index_of(&self, piece: &Piece, from: Offset) -> TierResult<Arc<PieceMeta>> {
-        self.wait(|| self.meta(piece, Need::Now)).await.map_err(|error| self.unreadable(from, piece, error))
+    async fn index_of(&self, remote_segment: &RemoteSegment, from: Offset) -> TierResult<Arc<RemoteSegmentMeta>> {
+        self.wait(|| self.meta(remote_segment, Need::Now)).await.map_err(|error| self.unreadable(from, remote_segment, error))
     }
 
     /// As [`find_in_batch`], for the block with the offset `from`.
@@ -127,7 +127,7 @@ impl TierLeader {
     }
 }
 
-/// The pieces with some of `offsets`, which only the bucket has.
-fn evicted(pieces: &[Piece], offsets: Range<Offset>) -> &[Piece] {
-    pieces.split_at(pieces.partition_point(|piece| piece.start.max(offsets.start) < offsets.end)).0
+/// The remote segments with some of `offsets`, which only the bucket has.
+fn evicted(remote_segments: &[RemoteSegment], offsets: Range<Offset>) -> &[RemoteSegment] {
+    remote_segments.split_at(remote_segments.partition_point(|remote_segment| remote_segment.start.max(offsets.start) < offsets.end)).0
 }

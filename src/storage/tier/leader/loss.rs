@@ -7,14 +7,14 @@ use super::TierLeader;
 use crate::log::{ReadError, RemovalReason};
 use crate::tier::error::{TierError, TierResult, unless_lost};
 use crate::tier::fence::Fence;
-use crate::tier::manifest::{Manifest, Piece};
+use crate::tier::manifest::{Manifest, RemoteSegment};
 use crate::tier::plan;
 use crate::tier::salvage;
 use crate::types::Offset;
 
 #[derive(Debug, Clone)]
 pub struct Loss {
-    /// Those of whole pieces, of which some records may be intact.
+    /// Those of whole remote segments, of which some records may be intact.
     pub offsets: Range<Offset>,
     pub error: TierError,
 }
@@ -23,24 +23,24 @@ impl TierLeader {
     /// The first range of unreadable records that is known.
     pub fn loss(&self) -> Option<Loss> {
         let listed = self.status.lock().loss.clone();
-        listed.or_else(|| self.damaged_piece().map(|(_, loss)| loss))
+        listed.or_else(|| self.damaged_remote_segment().map(|(_, loss)| loss))
     }
 
-    /// The piece that a read has found missing or damaged, unless it was deleted or replaced since.
-    pub(super) fn damaged_piece(&self) -> Option<(Piece, Loss)> {
+    /// The remote segment that a read has found missing or damaged, unless it was deleted or replaced since.
+    pub(super) fn damaged_remote_segment(&self) -> Option<(RemoteSegment, Loss)> {
         let read = self.status.lock().failed_read.clone().filter(|read| read.failure.error.is_loss())?;
         let manifest = self
             .manifest()
-            .filter(|manifest| manifest.pieces_from(read.offset).first() == Some(&read.piece))?;
-        Some((read.piece, Loss { offsets: manifest.offsets_of(&read.piece), error: read.failure.error }))
+            .filter(|manifest| manifest.remote_segments_from(read.offset).first() == Some(&read.remote_segment))?;
+        Some((read.remote_segment, Loss { offsets: manifest.offsets_of(&read.remote_segment), error: read.failure.error }))
     }
 
-    /// Keeps the first missing pieces that are evicted, or the first gap, for health.
+    /// Keeps the first missing remote segments that are evicted, or the first gap, for health.
     pub(super) fn note_loss(&self, fence: &Fence) {
         let local_start = self.log.log_start_offset();
         let mut first: Option<Loss> = None;
-        for (piece, name) in fence.missing() {
-            let offsets = fence.wanted().offsets_of(&evicted_part(piece, local_start));
+        for (remote_segment, name) in fence.missing() {
+            let offsets = fence.wanted().offsets_of(&evicted_part(remote_segment, local_start));
             match &mut first {
                 _ if offsets.is_empty() => break,
                 None => first = Some(Loss { offsets, error: TierError::Missing(name.clone()) }),
@@ -60,7 +60,7 @@ impl TierLeader {
         self.status.lock().loss = error.is_loss().then(|| Loss { offsets, error: error.clone() });
     }
 
-    /// Gives up the unreadable records of the pieces and gaps within `offsets`. All others stay.
+    /// Gives up the unreadable records of the remote segments and gaps within `offsets`. All others stay.
     pub async fn give_up(self: &Arc<Self>, offsets: Range<Offset>, who: &str) -> TierResult {
         self.storage.store.check_writable()?;
         let leader = Arc::clone(self);
@@ -80,8 +80,8 @@ impl TierLeader {
             claimed => unless_lost(claimed)?,
         };
         fence.find_missing(store).await?;
-        let mut lost = self.lost_pieces(&fence, local_start);
-        lost.retain(|piece| covers(&fence.wanted().offsets_of(piece)));
+        let mut lost = self.lost_remote_segments(&fence, local_start);
+        lost.retain(|remote_segment| covers(&fence.wanted().offsets_of(remote_segment)));
 
         let lacks_manifest = fence.confirmed().is_none();
         let is_covered = if lacks_manifest {
@@ -93,18 +93,18 @@ impl TierLeader {
             return Err(TierError::NothingToGiveUp);
         }
 
-        if lacks_manifest || lost.iter().any(Piece::is_unknown) {
-            fence.keep_unlisted_pieces();
+        if lacks_manifest || lost.iter().any(RemoteSegment::is_unknown) {
+            fence.keep_unlisted_remote_segments();
         }
-        if fence.wanted().pieces.is_empty() {
+        if fence.wanted().remote_segments.is_empty() {
             self.trim(&mut fence, local_start, reason.clone())?;
         }
-        for piece in lost {
+        for remote_segment in lost {
             let permit = self
                 .log
-                .permit(reason.clone(), piece.start.get()..piece.end.get())
+                .permit(reason.clone(), remote_segment.start.get()..remote_segment.end.get())
                 .map_err(ReadError::from)?;
-            salvage::replace(store, &mut fence, &permit, piece, self.storage.clock.latest_ms()).await?;
+            salvage::replace(store, &mut fence, &permit, remote_segment, self.storage.clock.latest_ms()).await?;
         }
 
         self.commit(&mut fence).await?;
@@ -113,31 +113,31 @@ impl TierLeader {
         Ok(())
     }
 
-    /// The evicted pieces that are missing or damaged. A gap counts as a piece without objects.
-    fn lost_pieces(&self, fence: &Fence, local_start: Offset) -> Vec<Piece> {
+    /// The evicted remote segments that are missing or damaged. A gap counts as a remote segment without objects.
+    fn lost_remote_segments(&self, fence: &Fence, local_start: Offset) -> Vec<RemoteSegment> {
         let manifest = fence.wanted();
-        let mut lost: Vec<Piece> = fence.missing().map(|(piece, _)| *piece).collect();
-        let damaged = self.damaged_piece().map(|(piece, _)| piece);
-        lost.extend(damaged.filter(|piece| !lost.contains(piece) && manifest.pieces.contains(piece)));
+        let mut lost: Vec<RemoteSegment> = fence.missing().map(|(remote_segment, _)| *remote_segment).collect();
+        let damaged = self.damaged_remote_segment().map(|(remote_segment, _)| remote_segment);
+        lost.extend(damaged.filter(|remote_segment| !lost.contains(remote_segment) && manifest.remote_segments.contains(remote_segment)));
 
-        // Without pieces, the partition begins with its log.
-        if !manifest.pieces.is_empty() {
-            lost.extend(plan::gaps(manifest, local_start).map(Piece::unknown));
+        // Without remote segments, the partition begins with its log.
+        if !manifest.remote_segments.is_empty() {
+            lost.extend(plan::gaps(manifest, local_start).map(RemoteSegment::unknown));
         }
 
-        let evicted = lost.iter().map(|piece| evicted_part(piece, local_start));
-        evicted.filter(|piece| !manifest.offsets_of(piece).is_empty()).collect()
+        let evicted = lost.iter().map(|remote_segment| evicted_part(remote_segment, local_start));
+        evicted.filter(|remote_segment| !manifest.offsets_of(remote_segment).is_empty()).collect()
     }
 }
 
 /// The rest can be uploaded again.
-fn evicted_part(piece: &Piece, local_start: Offset) -> Piece {
-    Piece { end: piece.end.min(local_start), ..*piece }
+fn evicted_part(remote_segment: &RemoteSegment, local_start: Offset) -> RemoteSegment {
+    RemoteSegment { end: remote_segment.end.min(local_start), ..*remote_segment }
 }
 
 /// The evicted offsets that a manifest lacks which is outdated, or is what is left of a lost one.
 fn unlisted_offsets(manifest: &Manifest, local_start: Offset) -> Range<Offset> {
-    match manifest.pieces.first() {
+    match manifest.remote_segments.first() {
         Some(base) if base.is_unknown() => base.start..base.end.min(local_start),
         _ => manifest.end..local_start,
     }

@@ -23,7 +23,7 @@ use self::read_ahead::ReadAhead;
 use super::cache::Wake;
 use super::error::{TierError, TierResult, unless_lost};
 use super::fence::{Expected, Fence, Limits};
-use super::manifest::{Manifest, Piece, Term};
+use super::manifest::{Manifest, RemoteSegment, Term};
 use super::plan::{self, Comparison};
 use super::storage::RemoteStorage;
 use super::store::Bucket as _;
@@ -89,14 +89,20 @@ pub struct Status {
     pub oldest_uncopied_ms: Option<Millis>,
     /// When that record has arrived, on the wall clock. `None` also while copying is disabled.
     uncopied_since_ms: Option<Millis>,
-    /// The end of sealed segments that wait to be copied, and since when they do.
-    pub backlog: Option<(Offset, Duration)>,
+    pub backlog: Option<Backlog>,
+}
+
+/// Sealed segments that wait to be copied.
+#[derive(Debug, Clone, Copy)]
+pub struct Backlog {
+    end: Offset,
+    pub since: Duration,
 }
 
 #[derive(Debug, Clone)]
 pub struct FailedRead {
     offset: Offset,
-    piece: Piece,
+    remote_segment: RemoteSegment,
     pub failure: Failure,
 }
 
@@ -231,7 +237,7 @@ impl TierLeader {
                 let Err(error) = fence.find_missing(&leader.storage.store).await else {
                     return fence
                         .missing()
-                        .all(|(piece, _)| piece.end <= offsets.start || offsets.end <= piece.start);
+                        .all(|(remote_segment, _)| remote_segment.end <= offsets.start || offsets.end <= remote_segment.start);
                 };
 
                 drop(fence);

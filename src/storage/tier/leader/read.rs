@@ -11,8 +11,8 @@ use crate::log::{AbortedTransaction, Read, ReadCursor, ReadError, ReadOptions};
 use crate::protocol::records::batch;
 use crate::tier::cache::{Key, Need};
 use crate::tier::error::{TierError, TierResult};
-use crate::tier::manifest::{Manifest, Piece};
-use crate::tier::piece::{Block, PieceMeta};
+use crate::tier::manifest::{Manifest, RemoteSegment};
+use crate::tier::remote_segment::{Block, RemoteSegmentMeta};
 use crate::tier::plan;
 use crate::tier::storage::RemoteStorage;
 use crate::tier::store::Bucket as _;
@@ -22,7 +22,7 @@ use crate::types::Offset;
 pub(super) struct Loaded {
     pub key: Key,
     pub batches: Bytes,
-    meta: Arc<PieceMeta>,
+    meta: Arc<RemoteSegmentMeta>,
     offsets: Range<Offset>,
 }
 
@@ -63,28 +63,28 @@ impl TierLeader {
         // ORDER: the manifest has all that was evicted before.
         let local_start = self.log.log_start_offset();
         let manifest = self.manifest().ok_or(TierError::ManifestUnknown)?;
-        let piece = &self.piece_with(&manifest, offset, local_start)?;
+        let remote_segment = &self.remote_segment_with(&manifest, offset, local_start)?;
         let meta =
-            ready!(self.meta(piece, Need::Now)).map_err(|error| self.unreadable(offset, piece, error))?;
+            ready!(self.meta(remote_segment, Need::Now)).map_err(|error| self.unreadable(offset, remote_segment, error))?;
 
         let block = meta.blocks_from(offset).first().copied();
-        let block = block.ok_or_else(|| TierError::Damaged(piece.meta_name(&self.prefix)))?;
-        let key = (piece.log_name(&self.prefix), block.position);
+        let block = block.ok_or_else(|| TierError::Damaged(remote_segment.meta_name(&self.prefix)))?;
+        let key = (remote_segment.log_name(&self.prefix), block.position);
         let batches = ready!(self.block(key.clone(), block, Need::Now))
-            .map_err(|error| self.unreadable(offset, piece, error))?;
+            .map_err(|error| self.unreadable(offset, remote_segment, error))?;
 
         let start =
-            meta.blocks.iter().map(|earlier| earlier.end).rfind(|end| *end <= offset).unwrap_or(piece.start);
+            meta.blocks.iter().map(|earlier| earlier.end).rfind(|end| *end <= offset).unwrap_or(remote_segment.start);
         Poll::Ready(Ok(Loaded { key, batches, meta, offsets: start..block.end }))
     }
 
-    fn piece_with(&self, manifest: &Manifest, offset: Offset, local_start: Offset) -> TierResult<Piece> {
+    fn remote_segment_with(&self, manifest: &Manifest, offset: Offset, local_start: Offset) -> TierResult<RemoteSegment> {
         if let Some(start) = plan::start(Some(manifest), local_start).filter(|start| offset < *start) {
             let end = self.log.log_end_offset();
             return Err(ReadError::OffsetOutOfRange { offset: offset.get(), start, end }.into());
         }
-        match manifest.pieces_from(offset).first() {
-            Some(piece) if piece.start <= offset => Ok(*piece),
+        match manifest.remote_segments_from(offset).first() {
+            Some(remote_segment) if remote_segment.start <= offset => Ok(*remote_segment),
             next => Err(TierError::Gap(next.map_or(local_start, |next| next.start))),
         }
     }
@@ -94,10 +94,10 @@ impl TierLeader {
         let Some(manifest) = self.manifest() else { return };
         let mut left = 1 + self.ahead.lock().blocks_after(from);
         let local_start = self.log.log_start_offset();
-        for piece in manifest.pieces_from(from).iter().take_while(|piece| piece.start < local_start) {
-            if let Poll::Ready(Ok(meta)) = self.meta(piece, Need::Ahead) {
+        for remote_segment in manifest.remote_segments_from(from).iter().take_while(|remote_segment| remote_segment.start < local_start) {
+            if let Poll::Ready(Ok(meta)) = self.meta(remote_segment, Need::Ahead) {
                 for block in meta.blocks_from(from).iter().take(left) {
-                    let _ = self.block((piece.log_name(&self.prefix), block.position), *block, Need::Ahead);
+                    let _ = self.block((remote_segment.log_name(&self.prefix), block.position), *block, Need::Ahead);
                     left -= 1;
                 }
             } else {
@@ -109,12 +109,12 @@ impl TierLeader {
         }
     }
 
-    pub(super) fn meta(&self, piece: &Piece, need: Need) -> Poll<TierResult<Arc<PieceMeta>>> {
-        let name = piece.meta_name(&self.prefix);
-        self.storage.metas.get((name.clone(), 0), piece.meta_bytes, need, &self.wake, || {
+    pub(super) fn meta(&self, remote_segment: &RemoteSegment, need: Need) -> Poll<TierResult<Arc<RemoteSegmentMeta>>> {
+        let name = remote_segment.meta_name(&self.prefix);
+        self.storage.metas.get((name.clone(), 0), remote_segment.meta_bytes, need, &self.wake, || {
             let storage = Arc::clone(&self.storage);
             Box::pin(async move {
-                transfer(&storage, PieceMeta::download(&storage.store, &name)).await.map(Arc::new)
+                transfer(&storage, RemoteSegmentMeta::download(&storage.store, &name)).await.map(Arc::new)
             })
         })
     }
@@ -127,12 +127,12 @@ impl TierLeader {
     }
 
     /// Keeps the first offset that cannot be read for health.
-    pub(super) fn unreadable(&self, offset: Offset, piece: &Piece, error: TierError) -> TierError {
+    pub(super) fn unreadable(&self, offset: Offset, remote_segment: &RemoteSegment, error: TierError) -> TierError {
         let known = &mut self.status.lock().failed_read;
         if known.as_ref().is_none_or(|first| offset <= first.offset) {
             let since = known.as_ref().map_or(self.storage.clock.elapsed(), |first| first.failure.since);
             *known =
-                Some(FailedRead { offset, piece: *piece, failure: Failure { error: error.clone(), since } });
+                Some(FailedRead { offset, remote_segment: *remote_segment, failure: Failure { error: error.clone(), since } });
         }
         error
     }

@@ -13,7 +13,7 @@ use crate::log::{ReadError, RemovalReason};
 use crate::tier::error::{TierError, TierResult};
 use crate::tier::fence::{Fence, newest_manifest};
 use crate::tier::manifest::Manifest;
-use crate::tier::piece_writer::PieceWriter;
+use crate::tier::remote_segment_writer::RemoteSegmentWriter;
 use crate::tier::plan::Arrivals;
 use crate::tier::plan::{Comparison, Local, Planner};
 use crate::tier::store::Bucket as _;
@@ -54,7 +54,7 @@ struct Rounds<'a> {
     /// How the log relates to the manifest. Decided once: a log that was too short would grow past the manifest's end.
     compared: Option<Comparison>,
     /// An upload that the next round continues.
-    interrupted: Option<Box<PieceWriter>>,
+    interrupted: Option<Box<RemoteSegmentWriter>>,
 }
 
 impl Rounds<'_> {
@@ -185,12 +185,12 @@ impl Rounds<'_> {
             self.summarized = None;
         }
 
-        let Some(mut offsets) = self.next_piece().await? else { return Ok(Next::AfterInterval) };
+        let Some(mut offsets) = self.next_remote_segment().await? else { return Ok(Next::AfterInterval) };
         store.check().await?;
         let until = leader.storage.clock.elapsed() + COMMIT_AFTER;
         loop {
             self.upload(offsets).await?;
-            match self.next_piece().await? {
+            match self.next_remote_segment().await? {
                 Some(next) if self.interrupted.is_none() && leader.storage.clock.elapsed() < until => {
                     offsets = next
                 }
@@ -201,11 +201,11 @@ impl Rounds<'_> {
     }
 
     /// The offsets to upload. An interrupted upload of other ones ends, for example because its records have expired.
-    async fn next_piece(&mut self) -> TierResult<Option<Range<Offset>>> {
+    async fn next_remote_segment(&mut self) -> TierResult<Option<Range<Offset>>> {
         let store = self.leader.storage.store.config();
         let fence = self.leader.fence.lock().await;
         let next =
-            self.planner(fence.wanted()).await?.next_piece(store, fence.missing().map(|(piece, _)| piece));
+            self.planner(fence.wanted()).await?.next_remote_segment(store, fence.missing().map(|(remote_segment, _)| remote_segment));
         drop(fence);
 
         if let Some(writer) = self.interrupted.take_if(|writer| Some(&writer.offsets) != next.as_ref()) {
@@ -315,9 +315,9 @@ impl Rounds<'_> {
 
         status.uncopied_since_ms = self.local.arrivals.oldest_ms();
         let sealed = self.local.uncopied.iter().rfind(|segment| segment.is_sealed);
-        let earlier = status.backlog.filter(|(end, _)| *end > uncopied_from);
+        let earlier = status.backlog.filter(|backlog| backlog.end > uncopied_from);
         status.backlog =
-            sealed.map(|sealed| earlier.unwrap_or((sealed.end, self.leader.storage.clock.elapsed())));
+            sealed.map(|sealed| earlier.unwrap_or(super::Backlog { end: sealed.end, since: self.leader.storage.clock.elapsed() }));
     }
 }
 
@@ -339,15 +339,15 @@ impl TierLeader {
     async fn clean_up(&self) -> TierResult {
         let store = &self.storage.store;
         let mut fence = self.fence.lock().await;
-        if self.damaged_piece().is_some_and(|(_, loss)| matches!(loss.error, TierError::Missing(_))) {
+        if self.damaged_remote_segment().is_some_and(|(_, loss)| matches!(loss.error, TierError::Missing(_))) {
             fence.request_listing();
         }
 
         let known = fence.missing().count();
         let listed = fence.compare_with_listing(store, self.log.log_start_offset()).await;
-        let pieces = fence.missing().count();
-        if pieces > known {
-            warn!(partition = %self.log.partition(), pieces, "pieces are missing in the bucket: those that the log has are uploaded again");
+        let remote_segments = fence.missing().count();
+        if remote_segments > known {
+            warn!(partition = %self.log.partition(), remote_segments, "remote segments are missing in the bucket: those that the log has are uploaded again");
         }
         self.note_loss(&fence);
 

@@ -1,54 +1,54 @@
-//! Copies records of the log into a piece. They are sent from the mapped segment, so an upload needs little memory.
+//! Copies records of the log into a remote segment. They are sent from the mapped segment, so an upload needs little memory.
 
 use std::ops::Range;
 
 use super::TierLeader;
 use crate::log::ReadOptions;
 use crate::tier::error::{TierError, TierResult};
-use crate::tier::manifest::Piece;
-use crate::tier::piece::BLOCK_BYTES;
-use crate::tier::piece_writer::PieceWriter;
+use crate::tier::manifest::RemoteSegment;
+use crate::tier::remote_segment::BLOCK_BYTES;
+use crate::tier::remote_segment_writer::RemoteSegmentWriter;
 use crate::types::Offset;
 
 impl TierLeader {
-    pub(super) async fn begin_upload(&self, offsets: Range<Offset>) -> TierResult<Box<PieceWriter>> {
+    pub(super) async fn begin_upload(&self, offsets: Range<Offset>) -> TierResult<Box<RemoteSegmentWriter>> {
         // ORDER: if segments are deleted meanwhile, and their transactions with them, the read of the records fails.
         let aborted = self.log.aborted_transactions(offsets.start, offsets.end).await?;
         let snapshot = self.log.producer_snapshot_at(offsets.end).await?;
 
         let version = self.fence.lock().await.begin_upload();
-        Ok(Box::new(PieceWriter::new(&self.prefix, offsets, version, aborted, snapshot)))
+        Ok(Box::new(RemoteSegmentWriter::new(&self.prefix, offsets, version, aborted, snapshot)))
     }
 
-    /// Writes what the store lacks of a piece, and adds that to the next manifest.
-    pub(super) async fn continue_upload(&self, writer: &mut PieceWriter) -> TierResult {
+    /// Writes what the store lacks of a remote segment, and adds that to the next manifest.
+    pub(super) async fn continue_upload(&self, writer: &mut RemoteSegmentWriter) -> TierResult {
         let store = &self.storage.store;
         writer.upload.flush(store).await?;
-        while writer.piece.end < writer.offsets.end && self.read_block(writer).await? {
+        while writer.remote_segment.end < writer.offsets.end && self.read_block(writer).await? {
             writer.upload.flush(store).await?;
         }
-        let piece = writer.finish(store).await?;
+        let remote_segment = writer.finish(store).await?;
 
-        let piece = Piece { uploaded_ms: self.storage.clock.latest_ms(), ..piece };
-        self.fence.lock().await.add(piece, &writer.epochs, writer.last_crc);
+        let remote_segment = RemoteSegment { uploaded_ms: self.storage.clock.latest_ms(), ..remote_segment };
+        self.fence.lock().await.add(remote_segment, &writer.epochs, writer.last_crc);
         Ok(())
     }
 
-    pub(super) async fn abandon_upload(&self, writer: Box<PieceWriter>) {
+    pub(super) async fn abandon_upload(&self, writer: Box<RemoteSegmentWriter>) {
         self.fence.lock().await.abandon_upload();
         writer.upload.abort(&self.storage.store).await;
     }
 
     /// Returns false if compaction has removed the last offsets before the topic was tiered.
-    async fn read_block(&self, writer: &mut PieceWriter) -> TierResult<bool> {
+    async fn read_block(&self, writer: &mut RemoteSegmentWriter) -> TierResult<bool> {
         let options = ReadOptions {
             max_bytes: BLOCK_BYTES,
             min_one_batch: true,
             end: writer.offsets.end,
             cursor: None,
         };
-        let read = self.log.read(writer.piece.end, options).await?;
-        if read.size_bytes == 0 && writer.piece.size_bytes > 0 {
+        let read = self.log.read(writer.remote_segment.end, options).await?;
+        if read.size_bytes == 0 && writer.remote_segment.size_bytes > 0 {
             return Ok(false);
         }
 

@@ -96,25 +96,27 @@ pub async fn run(args: DeleteArgs) -> Outcome {
     ended
 }
 
+fn line(what: String, partitions: usize, bytes: Option<u64>) -> String {
+    let size = bytes.map(|bytes| format!(", {} in all replicas", words::bytes(bytes)));
+    format!("{what}: {}{}", count(partitions, "partition"), size.unwrap_or_default())
+}
+
 /// One line for each topic that these names and ids mean. A client may delete what it may not describe, so what is unknown is left out.
 async fn describe(cluster: &mut Cluster, names: &[String], ids: &[TopicId]) -> Vec<String> {
-    let line = |what: String, partitions: usize, bytes: Option<u64>| {
-        let size = bytes.map(|bytes| format!(", {} in all replicas", words::bytes(bytes)));
-        format!("{what}: {}{}", count(partitions, "partition"), size.unwrap_or_default())
-    };
-    let sizes = UsageQuery { size: true, rate: None }.measure(cluster, &[]).await.unwrap_or_default();
-    let in_use = cluster.all_topics().await.map(|all| all.topics.clone()).unwrap_or_default();
-    let is_meant = |topic: &&metadata_response::MetadataResponseTopic| {
+    let mut topics = cluster.all_topics().await.map(|all| all.topics.clone()).unwrap_or_default();
+    topics.retain(|topic| {
         names.contains(&name_of(topic)) || TopicId::new(topic.topic_id).is_some_and(|id| ids.contains(&id))
-    };
-    let of_topic = |topic: &metadata_response::MetadataResponseTopic| {
+    });
+    let query = UsageQuery { size: !topics.is_empty(), rate: None };
+    let sizes = query.measure(cluster, &topics).await.unwrap_or_default();
+
+    let mut lines = Vec::new();
+    for topic in &topics {
         let name = name_of(topic);
-        line(format!("topic {name}"), topic.partitions.len(), sizes.of(&name, None).size_bytes)
-    };
-    let mut lines: Vec<String> = in_use.iter().filter(is_meant).map(of_topic).collect();
-    for topic in in_use.iter().filter(is_meant) {
+        lines.push(line(format!("topic {name}"), topic.partitions.len(), sizes.of(&name, None).size_bytes));
         super::tiers::mention_bucket(cluster, topic).await;
     }
+
     let kept = if ids.is_empty() { Vec::new() } else { strays::all(cluster).await.unwrap_or_default() };
     for id in ids {
         let logs: Vec<_> =

@@ -16,7 +16,7 @@ pub fn table(reports: &[&TierReport]) -> Table {
     let table =
         Table::new(&["PARTITION", "LOCAL-START", "LOCAL-SIZE", "REMOTE-END", "REMOTE-SIZE", "NOT-COPIED"]);
     table.rows(reports.iter(), |it| {
-        let end = it.remote.filter(|remote| remote.pieces > 0).map(|remote| remote.end);
+        let end = it.remote.filter(|remote| remote.remote_segments > 0).map(|remote| remote.end);
         let remote = it.remote.map_or_else(|| "unknown".to_owned(), |remote| words::bytes(remote.size_bytes));
         let local = words::bytes(it.local_size_bytes);
         let uncopied = words::bytes(it.uncopied_bytes);

@@ -316,7 +316,8 @@ impl Builder<'_> {
             }
             Key::BrokerLive(id) => {
                 let mut broker = Record::<BrokerImage>::decode(value)?.value;
-                (broker.id, broker.epoch) = (*id, BrokerEpoch(create_revision));
+                broker.id = *id;
+broker.epoch = BrokerEpoch(create_revision);
                 broker.mod_revision = mod_revision;
                 image.brokers.insert(*id, Arc::new(broker));
             }

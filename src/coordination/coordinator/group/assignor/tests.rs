@@ -237,8 +237,10 @@ proptest! {
         invariant_level(&assignment);
         // The most that a member can keep: its valid claims up to its share. If two members claim a partition, only
         // the first claim counts, even if the second member gets the partition after the first one gave it up.
-        let (least, extra) = (group.partitions() / members, group.partitions() % members);
-        let (mut claimed, mut possessed) = (BTreeSet::new(), BTreeSet::new());
+        let least = group.partitions() / members;
+        let extra = group.partitions() % members;
+        let mut claimed = BTreeSet::new();
+        let mut possessed = BTreeSet::new();
         let mut valid = vec![0; members];
         for (member, topic, partition) in pairs(&group.current) {
             let exists = group.topics.get(&topic).is_some_and(|t| (0..t.len() as i32).contains(&partition));
@@ -259,7 +261,8 @@ if let Some(index) = index && exists && claimed.insert((topic, partition)) {
         let group = Group::alike(members, &sizes);
         let assignment = group.assign("range");
         for (id, partitions) in &group.topics {
-            let (each, extra) = (partitions.len() / members, partitions.len() % members);
+            let each = partitions.len() / members;
+            let extra = partitions.len() % members;
             for n in 0..members {
                 let start = each * n + n.min(extra);
                 let length = each + usize::from(n < extra);

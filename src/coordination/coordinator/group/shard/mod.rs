@@ -5,6 +5,7 @@ mod offset_requests;
 mod share_requests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use super::classic::{CONSUMER, ClassicGroup};
 use super::command::description::{classic_group_not_found, consumer_group_not_found, share_group_refused};
@@ -228,7 +229,7 @@ impl Shard for GroupShard {
                 Err(refused) => share_group_refused(&name, refused),
             }),
             Command::InitializedPartitions(name) => Response::InitializedPartitions(
-                self.share_group(&name).map(|group| group.initialized().clone()).unwrap_or_default(),
+                self.share_group(&name).map(|group| Partitions::clone(group.initialized())).unwrap_or_default(),
             ),
             Command::AlterStartOffsets(request) => match self.alter_start_offsets(context, ticket, request) {
                 Ok(()) => return,
@@ -299,9 +300,9 @@ impl GroupShard {
     }
 
     /// The initialized partitions of each share group.
-    pub fn share_partitions(&self) -> impl Iterator<Item = (Name, Partitions)> + '_ {
+    pub fn share_partitions(&self) -> impl Iterator<Item = (Name, Arc<Partitions>)> + '_ {
         self.groups.iter().filter_map(|(name, group)| match group {
-            Group::Share(group) => Some((name.clone(), group.initialized().clone())),
+            Group::Share(group) => Some((name.clone(), Arc::clone(group.initialized()))),
             _ => None,
         })
     }

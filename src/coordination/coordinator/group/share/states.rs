@@ -4,6 +4,7 @@
 //! member gets a partition without one. Each initialization has its own group epoch as state epoch, which fences the earlier ones.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use super::ShareGroup;
 use crate::coordinator::group::command::{
@@ -20,7 +21,8 @@ use crate::types::TopicId;
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub(super) struct States {
     unsettled: Partitions,
-    initialized: Partitions,
+    /// Shared with the check for lost states, which compares it every few seconds.
+    initialized: Arc<Partitions>,
 }
 
 /// A task, and the request that waits for it.
@@ -61,13 +63,13 @@ impl From<ShareStatesValue> for States {
         let by_id = |topics: Vec<DescribedPartitions>| {
             topics.into_iter().map(|topic| (topic.id, topic.partitions.into_iter().collect())).collect()
         };
-        Self { unsettled: by_id(value.unsettled), initialized: by_id(value.initialized) }
+        Self { unsettled: by_id(value.unsettled), initialized: Arc::new(by_id(value.initialized)) }
     }
 }
 
 impl ShareGroup {
     /// The partitions that members may get.
-    pub const fn initialized(&self) -> &Partitions {
+    pub const fn initialized(&self) -> &Arc<Partitions> {
         &self.states.initialized
     }
 
@@ -132,7 +134,7 @@ impl ShareGroup {
         let image = context.image;
         self.change_states(context, |states| {
             states.unsettled.retain(|topic, _| !image.is_known_as_deleted(*topic));
-            states.initialized.retain(|topic, _| !image.is_known_as_deleted(*topic));
+            Arc::make_mut(&mut states.initialized).retain(|topic, _| !image.is_known_as_deleted(*topic));
         });
     }
 
@@ -201,7 +203,7 @@ impl ShareGroup {
     ) -> Result<(), ErrorCode> {
         self.check_idle()?;
         self.change_states(context, |states| {
-            for (topic, indexes) in states.initialized.extract_if(.., |topic, _| is_deleted(topic)) {
+            for (topic, indexes) in Arc::make_mut(&mut states.initialized).extract_if(.., |topic, _| is_deleted(topic)) {
                 states.unsettled.entry(topic).or_default().extend(indexes);
             }
         });
@@ -222,7 +224,7 @@ impl ShareGroup {
             StateChange::Initialize { offsets, .. } => {
                 for (topic, index) in offsets.keys() {
                     if states.unsettled.get_mut(topic).is_some_and(|indexes| indexes.remove(index)) {
-                        states.initialized.entry(*topic).or_default().insert(*index);
+                        Arc::make_mut(&mut states.initialized).entry(*topic).or_default().insert(*index);
                     }
                 }
                 states.unsettled.retain(|_, indexes| !indexes.is_empty());
@@ -249,7 +251,7 @@ impl ShareGroup {
             topics.collect()
         };
         let unsettled = listed(states.unsettled);
-        let initialized = listed(states.initialized);
+        let initialized = listed(Arc::unwrap_or_clone(states.initialized));
         let value = ShareStatesValue { unsettled, initialized, deleting: Vec::new() };
         self.write(context, ShareRecord::States(Some(value)));
     }

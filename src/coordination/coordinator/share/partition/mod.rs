@@ -76,8 +76,7 @@ pub struct SharePartition {
 impl SharePartition {
     /// A share partition with the stored progress. Its version is 0.
     pub fn new(progress: Progress) -> Self {
-        let (locks, pauses, rejected) = Default::default();
-        Self { progress, locks, pauses, rejected, given_up: Vec::new(), version: 0 }
+        Self { progress, locks: RangeMap::new(), pauses: RangeMap::new(), rejected: RangeSet::new(), given_up: Vec::new(), version: 0 }
     }
 
     pub const fn progress(&self) -> &Progress {

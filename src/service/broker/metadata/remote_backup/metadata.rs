@@ -1,6 +1,5 @@
 //! The controller's backup of the metadata.
 
-use std::sync::atomic::Ordering;
 
 use ketcd_base::debug;
 
@@ -9,6 +8,7 @@ use crate::metadata::backup::Backup;
 use crate::metadata::image::ClusterImage;
 use crate::metadata::keys::{ConfigEntity, Position};
 use crate::metadata::tiers::{self, note_backup};
+use crate::tier::backup::Origin;
 use crate::tier::{Bucket as _, TierResult, backup};
 use crate::types::task;
 
@@ -39,7 +39,7 @@ impl Writer {
         }
 
         // ORDER: the entry would hide that the metadata is outdated, also that of a machine that was resumed from a snapshot.
-        self.storage.store.is_current.store(false, Ordering::Relaxed);
+        self.storage.store.doubt_metadata();
         self.storage.store.check().await?;
 
         // If the write to etcd fails, the next round tries again.
@@ -71,7 +71,8 @@ impl Writer {
         let Ok(file) = encoded.await else { return Ok(0) };
 
         let size_bytes = file.len();
-        self.write(&folder, at.generation, [at.restored_revision, at.revision], file).await?;
+        let origin = Origin::Metadata { restored_revision: at.restored_revision, revision: at.revision };
+self.write(&folder, at.generation, origin, file).await?;
         self.written.unwritten = None;
         Ok(size_bytes)
     }

@@ -19,7 +19,7 @@ use crate::coordinator::group::GroupCoordinator;
 use crate::coordinator::share::ShareCoordinator;
 use crate::metadata::image::ClusterImage;
 use crate::metadata::keys::{Position, UNFINISHED};
-use crate::tier::backup::{self, Version};
+use crate::tier::backup::{self, Origin, Version};
 use crate::tier::{Failure, RemoteStorage, TierResult};
 use crate::types::{LeaderEpoch, Offset};
 
@@ -92,8 +92,7 @@ struct Written {
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct PartitionState {
     restore_generation: u32,
-    /// See [`Version::position`].
-    position: [i64; 2],
+    origin: Origin,
     /// A hash of the groups' offsets, or the sum of the log's start and end.
     contents: u64,
 }
@@ -155,10 +154,8 @@ impl Writer {
                 Job::Offsets => "the backup in the bucket lacks the last offsets of groups",
                 Job::Pruning => "old backups stay in the bucket",
             };
-            let fact = &format!("the backup fails: {error}");
-            Some(
-                Message { fact, consequence, repair: error.repair() }.of(ProblemKind::RemoteBackupFailing, 1),
-            )
+            let message = Message { fact: &format!("the backup fails: {error}"), consequence, repair: error.repair() };
+            Some(message.of(ProblemKind::RemoteBackupFailing, 1))
         });
         self.cx.health.set(ProblemKind::RemoteBackupFailing, problem);
     }
@@ -171,16 +168,15 @@ impl Writer {
         epoch: LeaderEpoch,
         contents: u64,
     ) -> Option<PartitionState> {
-        // A single replica keeps its leader epoch when its broker starts again.
-        let position = [epoch.get().into(), self.cx.replica_entry().epoch.get()];
-        let state = PartitionState { restore_generation: image.restore_generation, position, contents };
+        let origin = Origin::Leader { leader_epoch: epoch, broker_epoch: self.cx.replica_entry().epoch };
+        let state = PartitionState { restore_generation: image.restore_generation, origin, contents };
         (self.written.partitions.get(folder) != Some(&state) && !image.is_store_read_only()).then_some(state)
     }
 
     async fn write_partition(&mut self, folder: String, state: PartitionState, file: Vec<u8>) -> TierResult {
         // A write that fails may still arrive.
         self.written.partitions.remove(&folder);
-        self.write(&folder, state.restore_generation, state.position, file).await?;
+        self.write(&folder, state.restore_generation, state.origin, file).await?;
         self.written.partitions.insert(folder, state);
         Ok(())
     }
@@ -189,11 +185,11 @@ impl Writer {
         &mut self,
         folder: &str,
         restore_generation: u32,
-        position: [i64; 2],
+        origin: Origin,
         file: Vec<u8>,
     ) -> TierResult {
         self.attempts += 1;
-        let version = Version { restore_generation, position, attempt: self.attempts };
+        let version = Version { restore_generation, origin, attempt: self.attempts };
         let name = backup::write(&self.storage.store, folder, version, file.into()).await?;
         self.unpruned.insert(folder.to_owned(), name);
         Ok(())

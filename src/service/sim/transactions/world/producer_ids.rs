@@ -43,6 +43,8 @@ impl ProducerIds {
 
     /// etcd was restored from its backup, and the operator has accepted that. All brokers have restarted.
     pub const fn restored(&mut self, now_ms: Millis) {
-        (self.counter, self.block, self.first) = (FIRST_PRODUCER_ID, 0..0, first_after_rollback(now_ms));
+        self.counter = FIRST_PRODUCER_ID;
+self.block = 0..0;
+self.first = first_after_rollback(now_ms);
     }
 }

@@ -129,7 +129,7 @@ impl Contents {
         let mut shards = BTreeMap::<i32, Vec<RestoredRecord>>::new();
         for (index, _) in (0..).zip(&topic.partitions) {
             let mut saved = self.read_offsets(store, &topic, index).await?;
-            self.cap(&mut saved);
+            self.cap_at_partition_ends(&mut saved);
             shards.insert(index, saved.into_iter().map(RestoredRecord::Offset).collect());
         }
 
@@ -157,7 +157,7 @@ impl Contents {
         for (index, _) in (0..).zip(&topic.partitions) {
             let mut saved = self.read_offsets(store, &topic, index).await?;
             saved.retain(|one| !consumer_groups.contains(&one.group));
-            self.cap(&mut saved);
+            self.cap_at_partition_ends(&mut saved);
 
             let records: Vec<_> = saved.iter().cloned().map(RestoredRecord::StartOffset).collect();
             RestoredOffsets::put(&mut self.backup, STATE_TOPIC, index, &records);
@@ -169,7 +169,7 @@ impl Contents {
     }
 
     /// Leaves no offset beyond the end of its partition, where it would skip new records.
-    fn cap(&mut self, saved: &mut Vec<SavedOffset>) {
+    fn cap_at_partition_ends(&mut self, saved: &mut Vec<SavedOffset>) {
         saved.retain(|one| self.image.topic_by_id(one.topic_id).is_some());
         for one in saved {
             let partition = (one.topic_id, one.partition);
@@ -218,6 +218,7 @@ async fn read_metadata(store: &Store, chosen: Option<&str>) -> Outcome<Backup> {
     let mut names = backup::list(store, backup::FOLDER).await.map_err(failed)?;
     names.retain(|name| backup::cluster_of(name).is_some());
     let clusters: BTreeSet<_> = names.iter().filter_map(|name| backup::cluster_of(name)).collect();
+
     let refusal = |cause: String, tried: &str| {
         let others = names.iter().filter(|name| *name != tried);
         others.fold(Error::failure(cause), |error, name| error.help(format!("--backup {name}")))
@@ -229,6 +230,7 @@ async fn read_metadata(store: &Store, chosen: Option<&str>) -> Outcome<Backup> {
     if chosen.is_none() && clusters.len() > 1 {
         return Err(refusal("the bucket has backups of several clusters: choose one".to_owned(), ""));
     }
+
     let unreadable = |why| refusal(format!("{why}; other backups follow, the newest first"), name).at(name);
     Backup::decode(&store.get(name).await.map_err(failed)?).map_err(unreadable)
 }

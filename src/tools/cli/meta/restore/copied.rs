@@ -2,21 +2,21 @@
 
 use std::ops::Range;
 
-use crate::tier::fence::{list_pieces, manifest_without_base};
-use crate::tier::{self, Loss, Manifest, Piece, Sizes, Store, TierError, TierResult};
+use crate::tier::fence::{list_remote_segments, manifest_without_base};
+use crate::tier::{self, Loss, Manifest, RemoteSegment, Sizes, Store, TierError, TierResult};
 use crate::types::{LeaderEpoch, Millis};
 
 #[derive(Default)]
 pub struct CopiedRecords {
     pub folder: String,
     pub offsets: Range<i64>,
-    /// The largest timestamp of the last piece.
+    /// The largest timestamp of the last remote segment.
     pub last_ms: Option<Millis>,
     pub leader_epoch: Option<LeaderEpoch>,
-    /// The pieces that the manifest lists and the bucket lacks.
+    /// The remote segments that the manifest lists and the bucket lacks.
     pub missing: Vec<Loss>,
-    /// How many pieces the bucket has after the end of the manifest.
-    pub unlisted_pieces: usize,
+    /// How many remote segments the bucket has after the end of the manifest.
+    pub unlisted_remote_segments: usize,
     pub manifest: ManifestState,
 }
 
@@ -49,11 +49,11 @@ impl CopiedRecords {
         mut manifest: Manifest,
         lost_base: Option<TierError>,
     ) -> TierResult<Self> {
-        let listed = list_pieces(store, &folder).await?;
+        let listed = list_remote_segments(store, &folder).await?;
         let mut missing = missing(&manifest, &folder, &listed);
         match (missing.first_mut(), lost_base) {
             (Some(first), Some(error)) => first.error = error,
-            // The retention of a cluster that still runs may have deleted pieces in between.
+            // The retention of a cluster that still runs may have deleted remote segments in between.
             (Some(_), None) => {
                 let later = tier::newest_manifest(store, &folder).await?.unwrap_or_default();
                 manifest.start = manifest.start.max(later.start).min(manifest.end);
@@ -62,13 +62,13 @@ impl CopiedRecords {
             (None, _) => {}
         }
 
-        let later_objects = listed.range(Piece::names_from(&folder, manifest.end)..);
+        let later_objects = listed.range(RemoteSegment::names_from(&folder, manifest.end)..);
         Ok(Self {
             offsets: manifest.start.get()..manifest.end.get(),
-            last_ms: manifest.pieces.last().map(|piece| piece.largest_timestamp).filter(|ms| *ms >= 0),
+            last_ms: manifest.remote_segments.last().map(|remote_segment| remote_segment.largest_timestamp).filter(|ms| *ms >= 0),
             leader_epoch: manifest.epochs.latest().map(LeaderEpoch),
             missing,
-            unlisted_pieces: later_objects.filter(|(name, _)| name.ends_with(".log")).count(),
+            unlisted_remote_segments: later_objects.filter(|(name, _)| name.ends_with(".log")).count(),
             manifest: ManifestState::Intact,
             folder,
         })
@@ -81,11 +81,11 @@ impl CopiedRecords {
 }
 
 fn missing(manifest: &Manifest, folder: &str, listed: &Sizes) -> Vec<Loss> {
-    let loss = |piece| {
+    let loss = |remote_segment| {
         Some(Loss {
-            offsets: manifest.offsets_of(piece),
-            error: TierError::Missing(piece.missing_object(folder, listed)?),
+            offsets: manifest.offsets_of(remote_segment),
+            error: TierError::Missing(remote_segment.missing_object(folder, listed)?),
         })
     };
-    manifest.pieces_from(manifest.start).iter().filter_map(loss).collect()
+    manifest.remote_segments_from(manifest.start).iter().filter_map(loss).collect()
 }

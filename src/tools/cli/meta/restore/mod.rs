@@ -94,6 +94,7 @@ impl Source {
 pub async fn restore(mut args: RestoreArgs) -> Outcome {
     let source = if args.accept { None } else { Some(read_source(&args).await?) };
     let Some(data) = &args.data else { return restore_from(source, &args).await };
+
     let embedded = open_embedded(data, args.yes && !args.accept).await?;
     args.etcd.endpoints = Some(embedded.endpoint());
     let outcome = restore_from(source, &args).await;
@@ -102,30 +103,40 @@ pub async fn restore(mut args: RestoreArgs) -> Outcome {
 }
 
 async fn read_source(args: &RestoreArgs) -> Outcome<Source> {
-    let Some(url) = args.from.iter().filter_map(|from| from.to_str()).find(|from| from.contains("://"))
-    else {
-        if args.bucket.backup.is_some() {
-            return Err(Error::invalid("--backup names an object, so it needs the URL of a bucket"));
-        }
-        if args.bucket.give_up_missing {
-            return Err(Error::invalid("--give-up-missing needs the URL of a bucket"));
-        }
-        let (backup, path) = newest(&args.from)?;
-        return Ok(Source { backup, place: path.display().to_string(), store: None, incomplete: Vec::new() });
-    };
-    if args.from.len() > 1 {
-        return Err(Error::invalid("name either one bucket, or files and directories"));
-    }
-    let store = args.bucket.store(url)?;
-    let contents = Contents::read(&store, args.bucket.backup.as_deref()).await?;
-    message!("{url}: {}", describe(&contents.backup));
-    summary::print(&contents);
-    Ok(Source {
-        incomplete: contents.incomplete_folders(),
-        backup: contents.backup,
-        place: url.to_owned(),
-        store: Some(store),
-    })
+match args.from.iter().filter_map(|from| from.to_str()).find(|from| from.contains("://")) {
+Some(url) => read_bucket(url, args).await,
+None => read_files(args),
+}
+}
+
+fn read_files(args: &RestoreArgs) -> Outcome<Source> {
+if args.bucket.backup.is_some() {
+return Err(Error::invalid("--backup names an object, so it needs the URL of a bucket"));
+}
+if args.bucket.give_up_missing {
+return Err(Error::invalid("--give-up-missing needs the URL of a bucket"));
+}
+
+let (backup, path) = newest(&args.from)?;
+Ok(Source { backup, place: path.display().to_string(), store: None, incomplete: Vec::new() })
+}
+
+async fn read_bucket(url: &str, args: &RestoreArgs) -> Outcome<Source> {
+if args.from.len() > 1 {
+return Err(Error::invalid("name either one bucket, or files and directories"));
+}
+
+let store = args.bucket.store(url)?;
+let contents = Contents::read(&store, args.bucket.backup.as_deref()).await?;
+message!("{url}: {}", describe(&contents.backup));
+summary::print(&contents);
+
+Ok(Source {
+incomplete: contents.incomplete_folders(),
+backup: contents.backup,
+place: url.to_owned(),
+store: Some(store),
+})
 }
 
 /// Starts the embedded store of a data directory. A missing one is created only if `creates` is set.
@@ -133,7 +144,9 @@ async fn open_embedded(data: &Path, creates: bool) -> Outcome<EmbeddedEtcd> {
     if creates {
         Volume::open(data).map_err(|error| Error::cannot_write(data, &error))?;
     }
-    let path = Some(data.join(embedded_etcd::FILE_NAME)).filter(|file| creates || read::exists(file));
+
+let file = data.join(embedded_etcd::FILE_NAME);
+let path = (creates || read::exists(&file)).then_some(file);
     EmbeddedEtcd::start(EmbeddedOptions { path, ..EmbeddedOptions::default() }).await.map_err(|error| {
         Error::failure(format!("{:#}", anyhow::Error::new(error)))
             .at(data.display())
@@ -155,7 +168,7 @@ async fn restore_from(source: Option<Source>, args: &RestoreArgs) -> Outcome {
     };
 
     let plan = RestorePlan::new(source, present).map_err(etcd_error)?;
-    plan.print();
+plan.print(args);
     if args.yes {
         return plan.apply(&stored, args).await;
     }
@@ -173,11 +186,23 @@ fn print_not_compared(source: Option<&Source>, args: &RestoreArgs, error: &Metad
     }
 }
 
-/// Sorts backups, the newest last. The copy of a broker that has followed a rollback lacks changes, however high its revision is.
-fn rank(backup: &Backup, path: &Path) -> (u32, bool, i64) {
-    let is_copy = path.ends_with(FILE_NAME);
-    let position = backup.position();
-    (position.generation, is_copy && path.parent().is_some_and(has_refused_rollback), position.revision)
+/// Sorts backups, the newest last.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+generation: u32,
+/// The copy of a broker that has followed a rollback lacks changes, however high its revision is.
+has_refused_rollback: bool,
+revision: i64,
+}
+
+fn rank(backup: &Backup, path: &Path) -> Rank {
+let is_copy = path.ends_with(FILE_NAME);
+let position = backup.position();
+Rank {
+generation: position.generation,
+has_refused_rollback: is_copy && path.parent().is_some_and(has_refused_rollback),
+revision: position.revision,
+}
 }
 
 /// The newest one of these backups, and its file.
@@ -188,20 +213,20 @@ fn newest(from: &[PathBuf]) -> Outcome<(Backup, PathBuf)> {
         let path = file_at(path)?;
         let backup = read_backup(&path)?;
         message!("{}: {}", path.display(), describe(&backup));
-        if let Some((other, at)) =
-            newest.as_ref().filter(|(newest, _)| newest.cluster_id != backup.cluster_id)
-        {
+if let Some((other, at)) = &newest && other.cluster_id != backup.cluster_id {
             return Err(Error::failure(format!(
                 "backups of different clusters: {} and {}",
                 other.cluster_id, backup.cluster_id
             ))
             .at(format!("{} and {}", at.display(), path.display())));
         }
+
         last_taken_ms = backup.taken_ms.max(last_taken_ms);
         if newest.as_ref().is_none_or(|(newest, at)| rank(&backup, &path) > rank(newest, at)) {
             newest = Some((backup, path));
         }
     }
+
     let Some((backup, path)) = newest else { return Err(Error::invalid("name a backup")) };
     if last_taken_ms.saturating_sub(backup.taken_ms) > SAME_TIME_MS {
         return Err(Error::failure("the backup with the highest revision is not the last one: etcd went back to an older state in between")

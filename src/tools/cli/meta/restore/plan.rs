@@ -47,9 +47,9 @@ impl RestorePlan {
         Ok(Self { present, action })
     }
 
-    pub fn print(&self) {
-        match &self.action {
-            Action::WriteBackup(source) => print_changes(&self.present, &source.backup),
+pub fn print(&self, args: &RestoreArgs) {
+match &self.action {
+Action::WriteBackup(source) => print_changes(&self.present, &source.backup, args),
             Action::ConfirmHeldValues(held) => {
                 print_list("These restored values can delete records or grant access:", held.iter())
             }
@@ -104,7 +104,7 @@ async fn write(source: Source, stored: &StoredCluster, present: &TargetState, ar
     }
 
     args.ownership.check(&present.image, &backup.image(), store.is_some())?;
-    // Brokers that have kept their disks may upload the missing pieces again.
+    // Brokers that have kept their disks may upload the missing remote segments again.
     if !incomplete.is_empty() && !args.bucket.give_up_missing && !args.replace {
         return Err(Error::failure(format!(
             "objects of {} are missing: nothing was written",
@@ -140,11 +140,12 @@ async fn write(source: Source, stored: &StoredCluster, present: &TargetState, ar
 }
 
 /// Prints how the backup differs from the metadata in etcd.
-fn print_changes(present: &TargetState, backup: &Backup) {
-    if present.image.cluster_id.is_empty() {
-        message!(
+fn print_changes(present: &TargetState, backup: &Backup, args: &RestoreArgs) {
+if present.image.cluster_id.is_empty() {
+message!(
             "This etcd does not have the cluster, so there is nothing to compare the backup with. The logs of topics that it lacks become stray logs. {BROKERS_COMPARE}"
         );
+message!("The metadata goes under {}. --cluster must be the cluster.name of the brokers.", args.etcd.keys().prefix());
         return;
     }
     if *present.image.cluster_id != backup.cluster_id {
@@ -153,19 +154,8 @@ fn print_changes(present: &TargetState, backup: &Backup) {
     }
 
     let mut differences = difference::between(&present.image, &backup.image(), &TopicDefaults::new());
-    // The brokers that etcd knows stay, and so do the newer owners of `ketcd apply`.
-    differences.retain(|one| !matches!(one.key, Key::BrokerMeta(_) | Key::Config(ConfigEntity::Applied(_))));
-    // The flags decide about the store, and restored offsets apply only where their log is lost.
-    differences.retain(|one| {
-        !matches!(
-            one.key,
-            Key::Config(
-                ConfigEntity::RemoteStore
-                    | ConfigEntity::RestoredOffsets(..)
-                    | ConfigEntity::RestoredStartOffsets(..)
-            )
-        )
-    });
+differences.retain(|one| is_restored_as_it_is(&one.key));
+
     let (harmful, others): (Vec<_>, Vec<_>) = differences.iter().partition(|one| one.harm.is_some());
     print_list("These changes can delete records or grant access:", harmful.iter().map(|one| &one.what));
     print_list("Other changes:", others.iter().map(|one| &one.what));
@@ -175,6 +165,16 @@ fn print_changes(present: &TargetState, backup: &Backup) {
     if present.was_restored() {
         message!("This etcd was itself restored, so the backup may lack more. {BROKERS_COMPARE}");
     }
+}
+
+fn is_restored_as_it_is(key: &Key) -> bool {
+match key {
+// The brokers that etcd knows stay, and so do the newer owners of `ketcd apply`.
+Key::BrokerMeta(_) | Key::Config(ConfigEntity::Applied(_)) => false,
+// The flags decide about the store, and restored offsets apply only where their log is lost.
+Key::Config(entity) => *entity != ConfigEntity::RemoteStore && !entity.has_restored_offsets(),
+_ => true,
+}
 }
 
 pub(super) fn print_list<'l>(heading: &str, lines: impl Iterator<Item = &'l String>) {

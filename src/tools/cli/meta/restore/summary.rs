@@ -27,6 +27,7 @@ pub fn print(contents: &Contents) {
     print_list("Lost, unless brokers still have it:", lost(contents).iter());
     print_list("Missing in the bucket:", missing(contents).iter());
     message!("{OFFSETS_ON_DISKS}");
+
     let image = &contents.image;
     let replicas = image.partitions().flat_map(|(.., state)| &state.replicas);
     let brokers: BTreeSet<_> = image.broker_meta.keys().chain(replicas).collect();
@@ -45,6 +46,7 @@ fn restored(Contents { image, partitions, logs, groups, .. }: &Contents) -> Vec<
         count(users, "user"),
         count(image.acls.values().map(|entries| entries.len()).sum(), "ACL"),
     )];
+
     for topic in topics(image) {
         for ((_, index), copied) in partitions.range((topic.id, 0)..=(topic.id, i32::MAX)) {
             lines.push(format!("{}-{index}: {}", topic.name, records(copied)));
@@ -53,6 +55,7 @@ fn restored(Contents { image, partitions, logs, groups, .. }: &Contents) -> Vec<
             lines.push(format!("{}-{index}: its backup, up to offset {}", topic.name, end - 1));
         }
     }
+
     lines.extend(groups.iter().map(|(group, GroupOffsets { count: all, capped })| {
         format!("group {group}: {}, {capped} moved back to the end of the partition", count(*all, "offset"))
     }));
@@ -63,6 +66,7 @@ fn records(CopiedRecords { offsets, last_ms, missing, .. }: &CopiedRecords) -> S
     if offsets.is_empty() {
         return format!("no records; the next offset is {}", offsets.end);
     }
+
     let time =
         last_ms.and_then(|ms| Timestamp::from_second(ms / 1000).ok()).map(|time| format!(", until {time}"));
     let except = if missing.is_empty() { "" } else { ", except the missing ones below" };
@@ -71,21 +75,18 @@ fn records(CopiedRecords { offsets, last_ms, missing, .. }: &CopiedRecords) -> S
 
 fn lost(Contents { image, logs, damaged, unknown, .. }: &Contents) -> Vec<String> {
     let mut lines = ALWAYS_LOST.map(str::to_owned).to_vec();
-    let untiered = topics(image).filter(|topic| !image.is_tiered(topic) && !is_internal(topic.name.as_str()));
-    let untiered = untiered.filter(|topic| logs.keys().all(|(id, _)| *id != topic.id));
-    lines.extend(
-        untiered.map(|topic| {
-            format!("all records of topic {}, which is not tiered and has no backup", topic.name)
-        }),
-    );
-    lines.extend(
-        damaged.iter().map(|name| {
-            format!("the backup {name}, which is damaged; an earlier one is used if there is any")
-        }),
-    );
-    lines.extend(
-        unknown.iter().map(|folder| format!("the topic of the folder {folder}, which this metadata lacks")),
-    );
+
+let untiered = topics(image).filter(|topic| !image.is_tiered(topic) && !is_internal(topic.name.as_str()));
+for topic in untiered.filter(|topic| logs.keys().all(|(id, _)| *id != topic.id)) {
+lines.push(format!("all records of topic {}, which is not tiered and has no backup", topic.name));
+}
+for name in damaged {
+lines.push(format!("the backup {name}, which is damaged; an earlier one is used if there is any"));
+}
+for folder in unknown {
+lines.push(format!("the topic of the folder {folder}, which this metadata lacks"));
+}
+
     lines
 }
 
@@ -102,9 +103,9 @@ fn missing(Contents { image, partitions, .. }: &Contents) -> Vec<String> {
             ));
         }
 
-        if copied.unlisted_pieces > 0 {
-            let pieces = count(copied.unlisted_pieces, "later piece");
-            lines.push(format!("{name}: a manifest for {pieces}; unless their upload has just ended, bring the newest manifest back first"));
+        if copied.unlisted_remote_segments > 0 {
+            let remote_segments = count(copied.unlisted_remote_segments, "later remote segment");
+            lines.push(format!("{name}: a manifest for {remote_segments}; unless their upload has just ended, bring the newest manifest back first"));
         }
 
         let had_manifest = state.manifest_in == Some(image.tier_generation(topic.id));

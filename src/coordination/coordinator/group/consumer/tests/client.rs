@@ -212,7 +212,8 @@ impl Client {
     /// An answer was lost. Java's client then sends its full state, and librdkafka does not.
     pub(super) fn lost(&mut self) {
         if self.is_classic || self.repeats_state {
-            (self.is_acknowledged, self.is_subscribed) = (false, false);
+            self.is_acknowledged = false;
+self.is_subscribed = false;
         }
         if self.is_classic {
             self.phase = Phase::Out;

@@ -45,7 +45,8 @@ fn expected(name: &str) -> Record {
                 *topic = "t".into();
                 let value = record.as_mut().unwrap();
                 if name != "offset-written-expiring" {
-                    (value.leader_epoch, value.topic_id) = (3, id(2));
+                    value.leader_epoch = 3;
+value.topic_id = id(2);
                 }
                 if name.ends_with("-expiring") {
                     value.expire_timestamp = 200;

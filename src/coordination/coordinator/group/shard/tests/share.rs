@@ -173,7 +173,8 @@ proptest! {
         let mut world = World::default();
         world.image.features = features::newest().into();
         let id = world.image.topic("t").unwrap().id;
-        let (mut starts, mut first_added) = (BTreeMap::new(), None);
+        let mut starts = BTreeMap::new();
+        let mut first_added = None;
         // At the end no member joins: the lag of the last partitions must not need one.
         for event in events.into_iter().chain([5, 6, 6, 0, 6, 6]) {
             match event {

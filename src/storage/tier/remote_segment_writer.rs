@@ -1,4 +1,4 @@
-//! Writes the two objects of a piece, block by block.
+//! Writes the two objects of a remote segment, block by block.
 
 use std::ops::Range;
 
@@ -6,8 +6,8 @@ use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};
 
 use super::error::TierResult;
-use super::manifest::{Piece, Version, fingerprint};
-use super::piece::{Block, PieceMeta};
+use super::manifest::{RemoteSegment, Version, fingerprint};
+use super::remote_segment::{Block, RemoteSegmentMeta};
 use super::store::{Bucket as _, Store};
 use super::upload::Upload;
 use crate::log::format::leader_epochs::Epochs;
@@ -26,20 +26,20 @@ enum BlockError {
     Empty,
 }
 
-pub(super) struct PieceWriter {
+pub(super) struct RemoteSegmentWriter {
     pub offsets: Range<Offset>,
     /// As far as blocks were added.
-    pub piece: Piece,
+    pub remote_segment: RemoteSegment,
     pub epochs: Epochs,
     /// The fingerprint of the last batch.
     pub last_crc: Option<u32>,
     /// The object with the batches.
     pub upload: Upload,
-    meta: PieceMeta,
+    meta: RemoteSegmentMeta,
     meta_name: String,
 }
 
-impl PieceWriter {
+impl RemoteSegmentWriter {
     pub fn new(
         prefix: &str,
         offsets: Range<Offset>,
@@ -47,34 +47,34 @@ impl PieceWriter {
         aborted: Vec<AbortedTransaction>,
         snapshot: Option<Vec<u8>>,
     ) -> Self {
-        let piece = Piece {
+        let remote_segment = RemoteSegment {
             start: offsets.start,
             end: offsets.start,
             version,
             largest_timestamp: -1,
-            ..Piece::default()
+            ..RemoteSegment::default()
         };
         Self {
             offsets,
-            piece,
+            remote_segment,
             epochs: Epochs::default(),
             last_crc: None,
-            upload: Upload::new(piece.log_name(prefix)),
-            meta: PieceMeta::new(Vec::new(), aborted, snapshot),
-            meta_name: piece.meta_name(prefix),
+            upload: Upload::new(remote_segment.log_name(prefix)),
+            meta: RemoteSegmentMeta::new(Vec::new(), aborted, snapshot),
+            meta_name: remote_segment.meta_name(prefix),
         }
     }
 
     pub fn add_block(&mut self, chunks: &[Bytes]) -> Result<(), ReadError> {
         let block = self.check(chunks).map_err(|reason| ReadError::Damaged {
-            segment: self.piece.start,
-            position: u32::try_from(self.piece.size_bytes).unwrap_or(u32::MAX),
+            segment: self.remote_segment.start,
+            position: u32::try_from(self.remote_segment.size_bytes).unwrap_or(u32::MAX),
             reason: reason.to_string().into(),
         })?;
 
-        self.piece.end = block.end;
-        self.piece.size_bytes += block.size_bytes as u64;
-        self.piece.largest_timestamp = self.piece.largest_timestamp.max(block.largest_timestamp);
+        self.remote_segment.end = block.end;
+        self.remote_segment.size_bytes += block.size_bytes as u64;
+        self.remote_segment.largest_timestamp = self.remote_segment.largest_timestamp.max(block.largest_timestamp);
         self.meta.blocks.push(block);
         for chunk in chunks {
             self.upload.push(chunk.clone());
@@ -85,8 +85,8 @@ impl PieceWriter {
     /// Describes the next block. The log trusts batches that it has checked a short time ago, but these are about to become the only copy.
     fn check(&mut self, chunks: &[Bytes]) -> Result<Block, BlockError> {
         let mut block = Block {
-            end: self.piece.end,
-            position: self.piece.size_bytes,
+            end: self.remote_segment.end,
+            position: self.remote_segment.size_bytes,
             largest_timestamp: -1,
             ..Block::default()
         };
@@ -110,14 +110,14 @@ impl PieceWriter {
         if block.size_bytes > 0 { Ok(block) } else { Err(BlockError::Empty) }
     }
 
-    /// Completes both objects. The piece still lacks the time of its upload.
-    pub async fn finish(&mut self, store: &Store) -> TierResult<Piece> {
+    /// Completes both objects. The remote segment still lacks the time of its upload.
+    pub async fn finish(&mut self, store: &Store) -> TierResult<RemoteSegment> {
         self.upload.finish(store).await?;
 
         let meta = self.meta.encode();
-        self.piece.meta_bytes = meta.len();
+        self.remote_segment.meta_bytes = meta.len();
         store.put(&self.meta_name, meta.into()).await?;
-        events::REMOTE_COPIED_BYTES.add(self.piece.size_bytes as f64);
-        Ok(self.piece)
+        events::REMOTE_COPIED_BYTES.add(self.remote_segment.size_bytes as f64);
+        Ok(self.remote_segment)
     }
 }

@@ -1,7 +1,7 @@
-//! The broker's CPU time for a round and for lookups, in a partition with some pieces and in one with ten times as many.
+//! The broker's CPU time for a round and for lookups, in a partition with some remote segments and in one with ten times as many.
 //!
-//! A piece is one small record, and log and store are in memory: so the list of pieces is as large a part of the cost as it can be. A round
-//! includes the request that seals a segment, and those that ask whether it is evicted. Each lookup is the first one in its piece.
+//! A remote segment is one small record, and log and store are in memory: so the list of remote segments is as large a part of the cost as it can be. A round
+//! includes the request that seals a segment, and those that ask whether it is evicted. Each lookup is the first one in its remote segment.
 
 use std::time::{Duration, Instant};
 
@@ -29,8 +29,8 @@ pub async fn measure(options: &Options, table: &mut Table) {
     let of_few = costs(few, few / 10).await;
     let of_many = costs(10 * few, few / 10).await;
     for (index, what) in ["a round", "a lookup by time", "a fetch"].into_iter().enumerate() {
-        table.add(subject, &format!("{what} with {few} pieces, CPU-us"), of_few[index]);
-        table.add(subject, &format!("{what} with {} pieces, CPU-us", 10 * few), of_many[index]);
+        table.add(subject, &format!("{what} with {few} remote segments, CPU-us"), of_few[index]);
+        table.add(subject, &format!("{what} with {} remote segments, CPU-us", 10 * few), of_many[index]);
         table.add_with_aim(
             subject,
             &format!("{what}: more / fewer"),
@@ -41,23 +41,23 @@ pub async fn measure(options: &Options, table: &mut Table) {
 }
 
 /// CPU microseconds of a round, a lookup by time and a fetch: each the mean of so many `times`.
-async fn costs(pieces: i64, times: i64) -> [f64; 3] {
+async fn costs(remote_segments: i64, times: i64) -> [f64; 3] {
     let settings = vec![format!("remote.log.manager.task.interval.ms={}", ROUND_INTERVAL.as_millis())];
     let setup = Plan { settings, data: directory_in_memory(), ..Plan::of(Subject::KetcdFolder) }.start();
     client::create_topic(&setup.broker().bootstrap(), TOPIC, 1, &CONFIGS).await;
     let mut partition = Partition {
         peer: setup.broker().peer().await,
         end: 0,
-        first_timestamp: client::now_ms() - 2 * pieces,
+        first_timestamp: client::now_ms() - 2 * remote_segments,
     };
-    // The measured rounds add pieces too.
-    let filled = pieces - times / 2;
+    // The measured rounds add remote segments too.
+    let filled = remote_segments - times / 2;
     while partition.end < filled {
-        partition.add_pieces(SEGMENTS_MAX.min(filled - partition.end)).await;
+        partition.add_remote_segments(SEGMENTS_MAX.min(filled - partition.end)).await;
     }
-    let step = pieces / times;
+    let step = remote_segments / times;
     [
-        mean_cpu(&setup, times, async |_| partition.add_pieces(1).await).await,
+        mean_cpu(&setup, times, async |_| partition.add_remote_segments(1).await).await,
         mean_cpu(&setup, times, async |number| partition.look_up(number * step).await).await,
         mean_cpu(&setup, times, async |number| partition.fetch(number * step + step / 2).await).await,
     ]
@@ -80,7 +80,7 @@ struct Partition {
 
 impl Partition {
     /// Writes records, and waits until all but the last one are evicted.
-    async fn add_pieces(&mut self, count: i64) {
+    async fn add_remote_segments(&mut self, count: i64) {
         for _ in 0..count {
             let batch = batch_at(&[(self.first_timestamp + self.end, &"x".repeat(VALUE_BYTES))]);
             assert_eq!(client::produce(&mut self.peer, TOPIC, 0, batch).await.error_code, 0);

@@ -1,4 +1,4 @@
-//! The `.meta` of a piece. With it, a read needs no other piece.
+//! The `.meta` of a remote segment. With it, a read needs no other remote segment.
 //!
 //! Format: see [`checksum`]. The contents are one JSON object.
 
@@ -42,15 +42,15 @@ impl Block {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub struct PieceMeta {
+pub struct RemoteSegmentMeta {
     pub blocks: Vec<Block>,
-    /// Every aborted transaction that overlaps the piece, also if its marker comes later.
+    /// Every aborted transaction that overlaps the remote segment, also if its marker comes later.
     pub aborted: Vec<AbortedTransaction>,
-    /// The producer snapshot at the piece's end in base64, if the leader had one.
+    /// The producer snapshot at the remote segment's end in base64, if the leader had one.
     producers: Option<String>,
 }
 
-impl PieceMeta {
+impl RemoteSegmentMeta {
     pub fn new(blocks: Vec<Block>, aborted: Vec<AbortedTransaction>, snapshot: Option<Vec<u8>>) -> Self {
         Self { blocks, aborted, producers: snapshot.map(|snapshot| STANDARD.encode(snapshot)) }
     }
