@@ -19,7 +19,7 @@ use super::inspect::StoredCluster;
 use super::keys::{ClusterValue, Key, Position, Record, UNFINISHED};
 use super::restore::detection::{IndexAheadOfRevision, RestoreSigns};
 use super::restore::held;
-use super::txn::{Guard, GuardedTxn, Outcome, Stored, batches};
+use super::txn::{Guard, GuardedTxn, TxnOutcome, Stored, batches};
 use super::watch::load::load;
 use crate::types::{Clock, Millis};
 
@@ -254,9 +254,9 @@ impl StoredCluster {
     async fn submit(&self, txn: GuardedTxn) -> Result<i64, MetadataError> {
         let what = "the metadata, which a broker or another command has changed meanwhile,".to_owned();
         match self.connector.submit(txn).await? {
-            Outcome::Applied { revision } => Ok(revision),
-            Outcome::Rejected { .. } => Err(MetadataError::Conflict { what, attempts: 1 }),
-            Outcome::Unknown { why } => Err(MetadataError::Unreachable { why, since: Duration::ZERO }),
+            TxnOutcome::Applied { revision } => Ok(revision),
+            TxnOutcome::Rejected { .. } => Err(MetadataError::Conflict { what, attempts: 1 }),
+            TxnOutcome::Unknown { why } => Err(MetadataError::Unreachable { why, since: Duration::ZERO }),
         }
     }
 }

@@ -17,7 +17,7 @@ pub const IDS_MAX: usize = 1000;
 const BYTES_MAX: usize = 4 << 20;
 
 /// This is empty while the schema is being loaded.
-type Entry = Arc<OnceCell<Result<Arc<Loaded>, Failure>>>;
+type Entry = Arc<OnceCell<Result<Arc<Loaded>, LookupFailure>>>;
 
 #[derive(Default)]
 pub struct Cache {
@@ -30,10 +30,10 @@ struct State {
     entries: HashMap<SchemaId, Entry>,
     bytes: usize,
     /// This holds for all ids, so that a page with many of them waits only once.
-    outage: Option<Failure>,
+    outage: Option<LookupFailure>,
 }
 
-struct Failure {
+struct LookupFailure {
     reason: SchemaError,
     until: Duration,
 }
@@ -78,11 +78,11 @@ impl Cache {
         Arc::clone(entry)
     }
 
-    fn failure(&self, reason: SchemaError) -> Failure {
-        Failure { reason, until: self.clock.elapsed() + FAILURE_KEPT }
+    fn failure(&self, reason: SchemaError) -> LookupFailure {
+        LookupFailure { reason, until: self.clock.elapsed() + FAILURE_KEPT }
     }
 
-    fn is_over(&self, failure: &Failure) -> bool {
+    fn is_over(&self, failure: &LookupFailure) -> bool {
         self.clock.elapsed() >= failure.until
     }
 }

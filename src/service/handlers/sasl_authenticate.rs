@@ -42,7 +42,7 @@ impl RawApi for SaslAuthenticateRequest {
 
     fn call(context: RequestContext, body: Bytes) -> Result<Reply, CloseReason> {
         let request: Self = decode(&context, body)?;
-        Ok(advance(&context, &request.auth_bytes).map(move |Outcome { response, then_close }| {
+        Ok(advance(&context, &request.auth_bytes).map(move |LoginOutcome { response, then_close }| {
             let frame = encode::<Self>(&context, &response)?;
             Ok(Response { then_close, ..frame.into() })
         }))
@@ -51,7 +51,7 @@ impl RawApi for SaslAuthenticateRequest {
 
 /// Handles a token without a header. After a failure the connection is closed without a response.
 pub fn bare_token(context: &RequestContext, token: &Bytes) -> Reply {
-    advance(context, token).map(|Outcome { response, then_close }| match then_close {
+    advance(context, token).map(|LoginOutcome { response, then_close }| match then_close {
         Some(reason) => Err(reason),
         None => {
             let length = u32::try_from(response.auth_bytes.len()).unwrap_or(u32::MAX).to_be_bytes();
@@ -62,17 +62,17 @@ pub fn bare_token(context: &RequestContext, token: &Bytes) -> Reply {
 }
 
 /// The response to a token, and why the connection is closed after it.
-struct Outcome {
+struct LoginOutcome {
     response: SaslAuthenticateResponse,
     then_close: Option<CloseReason>,
 }
 
 /// A response after which the connection stays open.
-fn respond(response: SaslAuthenticateResponse) -> MaybeFuture<Outcome> {
-    MaybeFuture::Ready(Outcome { response, then_close: None })
+fn respond(response: SaslAuthenticateResponse) -> MaybeFuture<LoginOutcome> {
+    MaybeFuture::Ready(LoginOutcome { response, then_close: None })
 }
 
-fn advance(context: &RequestContext, token: &[u8]) -> MaybeFuture<Outcome> {
+fn advance(context: &RequestContext, token: &[u8]) -> MaybeFuture<LoginOutcome> {
     let login = &context.connection.login;
     let Ok(exchange) = login.take_exchange() else {
         let reason = "SaslHandshake must come first";
@@ -81,7 +81,7 @@ fn advance(context: &RequestContext, token: &[u8]) -> MaybeFuture<Outcome> {
             .with_error_message(Some(text(reason)));
         let refused = || CloseReason::AuthenticationFailed { mechanism: "SASL", reason: reason.to_owned() };
         let then_close = (!login.is_authenticated()).then(refused);
-        return MaybeFuture::Ready(Outcome { response, then_close });
+        return MaybeFuture::Ready(LoginOutcome { response, then_close });
     };
     let mechanism = match &exchange {
         ServerExchange::Begun(mechanism) | ServerExchange::AwaitsProof { mechanism, .. } => *mechanism,
@@ -114,7 +114,7 @@ fn advance(context: &RequestContext, token: &[u8]) -> MaybeFuture<Outcome> {
 }
 
 /// Checks a password of PLAIN.
-fn check_password(context: &RequestContext, user: String, password: Secret) -> MaybeFuture<Outcome> {
+fn check_password(context: &RequestContext, user: String, password: Secret) -> MaybeFuture<LoginOutcome> {
     let context = context.clone();
     MaybeFuture::Pending(Box::pin(async move {
         let sasl = context.listener().and_then(|listener| listener.security.sasl.as_ref());
@@ -150,7 +150,7 @@ async fn accepts(checks: Arc<Semaphore>, verifier: Verifier, hash: Hash, passwor
     task::spawn_blocking(check).await.unwrap_or_default()
 }
 
-fn check_token(context: &RequestContext, bearer: Bearer) -> MaybeFuture<Outcome> {
+fn check_token(context: &RequestContext, bearer: Bearer) -> MaybeFuture<LoginOutcome> {
     let Some(tokens) = context.connection.login.tokens().cloned() else {
         return fail(context, Mechanism::OauthBearer, "this listener accepts no tokens");
     };
@@ -173,7 +173,7 @@ fn succeed(
     user: &str,
     reply: String,
     expires_ms: Option<i64>,
-) -> MaybeFuture<Outcome> {
+) -> MaybeFuture<LoginOutcome> {
     // The other tokens are delegation tokens.
     let by_token = expires_ms.is_some() && mechanism != Mechanism::OauthBearer;
     let left_ms = expires_ms.map(|expires_ms| expires_ms.saturating_sub(context.broker.cx.clock.now_ms()));
@@ -191,7 +191,7 @@ fn succeed(
     respond(if context.version >= 1 { response.with_session_lifetime_ms(session_ms) } else { response })
 }
 
-fn fail(context: &RequestContext, mechanism: Mechanism, why: &str) -> MaybeFuture<Outcome> {
+fn fail(context: &RequestContext, mechanism: Mechanism, why: &str) -> MaybeFuture<LoginOutcome> {
     context.connection.login.fail();
     let message = match why {
         WRONG_PASSWORD => mechanism.wrong_password_message(),
@@ -204,7 +204,7 @@ fn fail(context: &RequestContext, mechanism: Mechanism, why: &str) -> MaybeFutur
     let delay: Duration = context.broker.broker_config().failed_authentication_delay;
     MaybeFuture::Pending(Box::pin(async move {
         tokio::time::sleep(delay).await;
-        Outcome { response, then_close: Some(reason) }
+        LoginOutcome { response, then_close: Some(reason) }
     }))
 }
 

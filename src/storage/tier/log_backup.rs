@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use super::backup;
 use super::error::{TierError, TierResult};
-use super::leader::Failure;
+use super::leader::TierFailure;
 use super::storage::RemoteStorage;
 use super::store::{Bucket as _, Store};
 use crate::log::format::empty::empty_batches;
@@ -131,7 +131,7 @@ pub struct LogRestore {
     folder: String,
     /// The end that a restore has promised. Without a restore it is 0, and there may be no backup.
     pub end: Offset,
-    failure: Mutex<Option<Failure>>,
+    failure: Mutex<Option<TierFailure>>,
 }
 
 impl LogRestore {
@@ -144,7 +144,7 @@ impl LogRestore {
         self.storage.store.is_read_only()
     }
 
-    pub fn failure(&self) -> Option<Failure> {
+    pub fn failure(&self) -> Option<TierFailure> {
         self.failure.lock().clone()
     }
 
@@ -154,7 +154,7 @@ impl LogRestore {
         let attempt = async move {
             let began = this.storage.clock.elapsed();
             let downloaded = this.read().await;
-            Failure::note(&mut this.failure.lock(), downloaded.as_ref().err().cloned(), began);
+            TierFailure::note(&mut this.failure.lock(), downloaded.as_ref().err().cloned(), began);
             if downloaded.is_err() {
                 tokio::time::sleep(PAUSE).await;
             }

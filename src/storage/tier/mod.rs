@@ -50,7 +50,7 @@ mod upload;
 
 pub use error::{TierError, TierResult};
 pub use fence::newest_manifest;
-pub use leader::{Backlog, Failure, Leadership, Listener, Loss, Status, TierLeader};
+pub use leader::{Backlog, TierFailure, Leadership, Listener, Loss, Status, TierLeader};
 pub use manifest::{Base, Manifest, RemoteSegment, Term, Version};
 pub use remote_segment::{Block, RemoteSegmentMeta};
 pub use replica::Tier;

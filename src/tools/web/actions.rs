@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::api::{ApiResult, check_groups_exist, respond};
 use super::visitor::Visitor;
-use super::{Failure, WebState};
+use super::{HttpFailure, WebState};
 use crate::admin::group::seek::{self, Move};
 use crate::admin::prelude::*;
 use crate::admin::topic;
@@ -100,7 +100,7 @@ fn may_reset<'a>(
     visitor: &Visitor,
     group: &str,
     topics: impl IntoIterator<Item = &'a str>,
-) -> Result<(), Failure> {
+) -> Result<(), HttpFailure> {
     visitor.may_act()?;
     visitor.may(Operation::Read, ResourceType::Group, group)?;
     topics.into_iter().try_for_each(|topic| visitor.may(Operation::Read, ResourceType::Topic, topic))?;

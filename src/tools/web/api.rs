@@ -13,7 +13,7 @@ use serde::Deserialize;
 
 use super::clusters::{Answer, Question};
 use super::visitor::Visitor;
-use super::{Failure, WebState, records};
+use super::{HttpFailure, WebState, records};
 use crate::admin::prelude::*;
 use crate::admin::topic::list::ListQuery;
 use crate::admin::topic::usage::UsageQuery;
@@ -26,7 +26,7 @@ use crate::security::authorizer::{CLUSTER, Operation, ResourceType};
 /// Has the causes why a response is incomplete, each percent-encoded, separated by commas. The body keeps the form of its command.
 const INCOMPLETE_HEADER: &str = "ketcd-incomplete";
 
-pub type ApiResult = Result<Response, Failure>;
+pub type ApiResult = Result<Response, HttpFailure>;
 
 pub fn routes() -> Router<Arc<WebState>> {
     Router::new()
@@ -149,7 +149,7 @@ async fn lag(visitor: Visitor, Query(GroupAndTopic { group, topic }): Query<Grou
 }
 
 /// FindCoordinator for the first group would create the offsets topic, and a question changes nothing.
-pub fn check_groups_exist(visitor: &Visitor, group: &str) -> Result<(), Failure> {
+pub fn check_groups_exist(visitor: &Visitor, group: &str) -> Result<(), HttpFailure> {
     match visitor.broker.image().topic(OFFSETS_TOPIC) {
         Some(_) => Ok(()),
         None => Err(Error::failure(format!("group {group:?} does not exist")).into()),

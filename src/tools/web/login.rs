@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::sessions::{Attempt, Session};
 use super::visitor::{RecordAccess, Visitor, why_no_login};
-use super::{Failure, WebState};
+use super::{HttpFailure, WebState};
 use crate::admin::prelude::*;
 use crate::broker::auth::users;
 use crate::handlers::sasl_authenticate::has_password;
@@ -66,16 +66,16 @@ async fn log_in(
     State(web): State<Arc<WebState>>,
     ConnectInfo(client): ConnectInfo<SocketAddr>,
     Json(Form { user, password }): Json<Form>,
-) -> Result<Json<serde_json::Value>, Failure> {
+) -> Result<Json<serde_json::Value>, HttpFailure> {
     let broker = web.broker()?;
     let address = client.ip().to_canonical();
     let keys = broker.broker_config();
     if let Some(reason) = why_no_login(keys, address) {
-        return Err(Failure::new(StatusCode::FORBIDDEN, reason));
+        return Err(HttpFailure::new(StatusCode::FORBIDDEN, reason));
     }
     let attempt = Attempt { address, user: user.clone(), at: broker.cx.clock.elapsed() };
     if !web.sessions.lock().admits(&attempt) {
-        return Err(Failure::new(
+        return Err(HttpFailure::new(
             StatusCode::TOO_MANY_REQUESTS,
             "too many failed logins: try again in a minute",
         ));
@@ -88,7 +88,7 @@ async fn log_in(
     if !has_password(broker, sasl, &user, password.into()).await {
         // The user name is not logged, because people sometimes type their password into that field.
         warn!(client = %address, "a login to the web UI has failed: wrong user or password");
-        return Err(Failure::new(StatusCode::FORBIDDEN, "wrong user or password"));
+        return Err(HttpFailure::new(StatusCode::FORBIDDEN, "wrong user or password"));
     }
     info!(client = %address, user, "logged in to the web UI");
     let id = format!("{}{}", random::uuid().simple(), random::uuid().simple());

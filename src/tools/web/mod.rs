@@ -67,10 +67,10 @@ pub fn router(broker: Arc<OnceLock<Arc<Broker>>>) -> Router {
 }
 
 impl WebState {
-    fn broker(&self) -> Result<&Arc<Broker>, Failure> {
+    fn broker(&self) -> Result<&Arc<Broker>, HttpFailure> {
         self.broker
             .get()
-            .ok_or_else(|| Failure::new(StatusCode::SERVICE_UNAVAILABLE, "the broker is starting"))
+            .ok_or_else(|| HttpFailure::new(StatusCode::SERVICE_UNAVAILABLE, "the broker is starting"))
     }
 
     /// Settings that are wrong do not stop the broker: they only concern the view of records, which says so.
@@ -93,7 +93,7 @@ impl WebState {
 async fn same_origin_only(request: Request, next: Next) -> Response {
     match request.headers().get("sec-fetch-site").map(HeaderValue::as_bytes) {
         None | Some(b"same-origin" | b"none") => next.run(request).await,
-        Some(_) => Failure::new(StatusCode::FORBIDDEN, "the request comes from another site").into_response(),
+        Some(_) => HttpFailure::new(StatusCode::FORBIDDEN, "the request comes from another site").into_response(),
     }
 }
 
@@ -106,20 +106,20 @@ async fn with_headers(mut response: Response) -> Response {
 
 /// The response of a route that has failed.
 #[derive(Debug, Serialize)]
-pub struct Failure {
+pub struct HttpFailure {
     #[serde(skip)]
     status: StatusCode,
     error: String,
     help: Vec<String>,
 }
 
-impl Failure {
+impl HttpFailure {
     fn new(status: StatusCode, error: impl Into<String>) -> Self {
         Self { status, error: error.into(), help: Vec::new() }
     }
 }
 
-impl From<Error> for Failure {
+impl From<Error> for HttpFailure {
     fn from(error: Error) -> Self {
         let (status, help) = match error.kind {
             ErrorKind::InvalidInput => (StatusCode::BAD_REQUEST, error.remedies),
@@ -134,7 +134,7 @@ impl From<Error> for Failure {
     }
 }
 
-impl IntoResponse for Failure {
+impl IntoResponse for HttpFailure {
     fn into_response(self) -> Response {
         (self.status, Json(self)).into_response()
     }

@@ -8,7 +8,7 @@ use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse as _, Response};
 
-use super::{Failure, WebState};
+use super::{HttpFailure, WebState};
 use crate::admin::prelude::*;
 use crate::broker::Broker;
 use crate::broker::auth::users;
@@ -61,7 +61,7 @@ impl FromRequestParts<Arc<WebState>> for Visitor {
         if let (Admission::Refused(text), None) = (admission, &user) {
             return Err((StatusCode::UNAUTHORIZED, *text).into_response());
         }
-        let broker = Arc::clone(web.broker().map_err(Failure::into_response)?);
+        let broker = Arc::clone(web.broker().map_err(HttpFailure::into_response)?);
         Ok(Self { web: Arc::clone(web), broker, address, session, user, admission: *admission })
     }
 }
@@ -81,7 +81,7 @@ impl Visitor {
     }
 
     /// Fails if the current ACLs do not allow it to the user who has logged in.
-    pub fn may(&self, operation: Operation, kind: ResourceType, name: &str) -> Result<(), Failure> {
+    pub fn may(&self, operation: Operation, kind: ResourceType, name: &str) -> Result<(), HttpFailure> {
         let permissions = self.broker.auth.permissions(&self.login(), self.address);
         if permissions.is_none_or(|permissions| permissions.allows(operation, kind, name)) {
             return Ok(());
@@ -92,22 +92,22 @@ impl Visitor {
             ResourceType::Cluster => format!("see this: it needs the {operation} permission on the cluster"),
             _ => format!("{wanted} {name:?}"),
         };
-        Err(Failure::new(StatusCode::FORBIDDEN, format!("the ACLs do not allow user {user:?} to {wanted}")))
+        Err(HttpFailure::new(StatusCode::FORBIDDEN, format!("the ACLs do not allow user {user:?} to {wanted}")))
     }
 
-    pub fn may_see_brokers(&self) -> Result<(), Failure> {
+    pub fn may_see_brokers(&self) -> Result<(), HttpFailure> {
         self.may(Operation::DescribeConfigs, ResourceType::Cluster, CLUSTER)
     }
 
     /// Fails unless the visitor has logged in, or nobody needs to for records. The token does not open `what`.
-    pub fn is_known(&self, what: &str) -> Result<(), Failure> {
+    pub fn is_known(&self, what: &str) -> Result<(), HttpFailure> {
         if matches!(self.record_access(), RecordAccess::Open) { Ok(()) } else { self.has_logged_in(what) }
     }
 
     /// Fails unless the visitor may change something, as far as the ACLs allow it.
-    pub fn may_act(&self) -> Result<(), Failure> {
+    pub fn may_act(&self) -> Result<(), HttpFailure> {
         if !self.broker.broker_config().admin_actions_enable {
-            return Err(Failure::new(
+            return Err(HttpFailure::new(
                 StatusCode::FORBIDDEN,
                 "the web UI changes nothing unless admin.actions.enable is set",
             ));
@@ -118,12 +118,12 @@ impl Visitor {
         }
     }
 
-    fn has_logged_in(&self, to: &str) -> Result<(), Failure> {
+    fn has_logged_in(&self, to: &str) -> Result<(), HttpFailure> {
         if self.user.is_some() {
             return Ok(());
         }
         let reason = why_no_login(self.broker.broker_config(), self.address);
-        Err(Failure::new(
+        Err(HttpFailure::new(
             StatusCode::FORBIDDEN,
             reason.map_or_else(|| format!("log in to {to}"), str::to_owned),
         ))

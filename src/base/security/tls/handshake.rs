@@ -12,14 +12,14 @@ const ROUND_TRIPS: usize = 3;
 
 /// Why a handshake failed.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
-pub enum Failure {
+pub enum HandshakeFailure {
     #[error("the client refuses the server: {0}")]
     ClientRefuses(rustls::Error),
     #[error("the server refuses the client: {0}")]
     ServerRefuses(rustls::Error),
 }
 
-impl Failure {
+impl HandshakeFailure {
     /// Whether the trust store lacks the certificate and its CA.
     pub const fn is_untrusted(&self) -> bool {
         matches!(
@@ -62,22 +62,22 @@ pub fn server_name(host: &str) -> Result<ServerName<'static>, rustls::Error> {
 }
 
 /// Connects a client to a server that it knows as `host`.
-pub fn attempt(server: &ServerConfig, client: &ClientConfig, host: &str) -> Result<(), Failure> {
+pub fn attempt(server: &ServerConfig, client: &ClientConfig, host: &str) -> Result<(), HandshakeFailure> {
     // A resumed session would check no certificate, and a stored one would displace that of a real client.
     let mut server = server.clone();
     let mut client = client.clone();
     server.session_storage = Arc::new(NoServerSessionStorage {});
     client.resumption = Resumption::disabled();
     let client = server_name(host).and_then(|name| ClientConnection::new(Arc::new(client), name));
-    let mut client = Connection::from(client.map_err(Failure::ClientRefuses)?);
+    let mut client = Connection::from(client.map_err(HandshakeFailure::ClientRefuses)?);
     let mut server =
-        Connection::from(ServerConnection::new(Arc::new(server)).map_err(Failure::ServerRefuses)?);
+        Connection::from(ServerConnection::new(Arc::new(server)).map_err(HandshakeFailure::ServerRefuses)?);
     for _ in 0..ROUND_TRIPS {
-        deliver(&mut client, &mut server).map_err(Failure::ServerRefuses)?;
-        deliver(&mut server, &mut client).map_err(Failure::ClientRefuses)?;
+        deliver(&mut client, &mut server).map_err(HandshakeFailure::ServerRefuses)?;
+        deliver(&mut server, &mut client).map_err(HandshakeFailure::ClientRefuses)?;
     }
     if client.is_handshaking() || server.is_handshaking() {
-        return Err(Failure::ClientRefuses(rustls::Error::HandshakeNotComplete));
+        return Err(HandshakeFailure::ClientRefuses(rustls::Error::HandshakeNotComplete));
     }
     Ok(())
 }

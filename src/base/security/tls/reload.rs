@@ -109,8 +109,8 @@ impl<S: Side> Tls<S> {
     }
 }
 
-impl From<handshake::Failure> for TlsError {
-    fn from(failure: handshake::Failure) -> Self {
+impl From<handshake::HandshakeFailure> for TlsError {
+    fn from(failure: handshake::HandshakeFailure) -> Self {
         Self(format!("a TLS handshake of the broker with itself would fail ({failure})"))
     }
 }

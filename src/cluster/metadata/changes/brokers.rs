@@ -8,7 +8,7 @@ use crate::metadata::handle::Metadata;
 use crate::metadata::image::{ClusterImage, Endpoint, ReplicaEntry};
 use crate::metadata::keys::{BrokerImage, BrokerMetaValue, Key, Record};
 use crate::metadata::session::Directories;
-use crate::metadata::txn::{Guard, GuardedTxn, Outcome, builders};
+use crate::metadata::txn::{Guard, GuardedTxn, TxnOutcome, builders};
 use crate::types::{BrokerEpoch, BrokerId};
 
 impl Metadata {
@@ -84,9 +84,9 @@ impl Metadata {
         self.run(async move {
             let what = txn.what.clone();
             let (revision, is_ended) = match context.submit(txn).await? {
-                Outcome::Applied { revision } => (revision, true),
-                Outcome::Rejected { revision, .. } => (revision, false),
-                Outcome::Unknown { why } => return Err(MetadataError::UnknownOutcome { what, why }),
+                TxnOutcome::Applied { revision } => (revision, true),
+                TxnOutcome::Rejected { revision, .. } => (revision, false),
+                TxnOutcome::Unknown { why } => return Err(MetadataError::UnknownOutcome { what, why }),
             };
             context.visible(revision).await.map(|_| is_ended)
         })

@@ -11,7 +11,7 @@ use super::{CurrentState, Decision};
 use crate::metadata::context::EtcdContext;
 use crate::metadata::error::MetadataError;
 use crate::metadata::keys::{Key, TopicValue};
-use crate::metadata::txn::{Guard, GuardedTxn, OPERATIONS_MAX, Outcome, Stored};
+use crate::metadata::txn::{Guard, GuardedTxn, OPERATIONS_MAX, TxnOutcome, Stored};
 use crate::types::TopicId;
 
 /// The most topics in a transaction. A deletion has four operations.
@@ -28,7 +28,7 @@ pub(super) type Decide =
 type Step = (TopicId, DeletionStep);
 
 /// One topic's part of a transaction, and the outcome of that transaction.
-type Sent = (GuardedTxn, Result<Outcome, MetadataError>);
+type Sent = (GuardedTxn, Result<TxnOutcome, MetadataError>);
 
 impl EtcdContext {
     /// As [`EtcdContext::change`] of the key of each topic, but several topics may get the same revision. No topic may be given twice.
@@ -59,12 +59,12 @@ impl EtcdContext {
         decide: &Decide,
     ) -> Result<i64, MetadataError> {
         match sent {
-            Some((_, Ok(Outcome::Applied { revision }))) => self.visible(revision).await,
-            Some((own, Ok(Outcome::Unknown { why }))) => {
+            Some((_, Ok(TxnOutcome::Applied { revision }))) => self.visible(revision).await,
+            Some((own, Ok(TxnOutcome::Unknown { why }))) => {
                 self.after_lost_response(own.operations.into_iter().next(), own.what, why).await
             }
             Some((_, Err(error))) => Err(error),
-            Some((_, Ok(Outcome::Rejected { .. }))) | None => {
+            Some((_, Ok(TxnOutcome::Rejected { .. }))) | None => {
                 self.change(&Key::TopicById(topic), |now| decide(topic, step, now)).await
             }
         }
@@ -90,7 +90,7 @@ impl EtcdContext {
             }
             match self.submit(all).await {
                 // A late image only causes another conflict.
-                Ok(Outcome::Rejected { revision, .. }) => drop(self.visible(revision).await),
+                Ok(TxnOutcome::Rejected { revision, .. }) => drop(self.visible(revision).await),
                 outcome => {
                     return parts.into_iter().map(|(topic, own)| (topic, (own, outcome.clone()))).collect();
                 }
@@ -105,7 +105,7 @@ impl EtcdContext {
         let never = GuardedTxn::new("read of topics").when(Guard::ChangedBefore(key(steps.first()?), 0));
         let read = steps.iter().map(key).fold(never, GuardedTxn::or_read);
         match self.submit(read).await {
-            Ok(Outcome::Rejected { found, .. }) => Some(found),
+            Ok(TxnOutcome::Rejected { found, .. }) => Some(found),
             _ => None,
         }
     }

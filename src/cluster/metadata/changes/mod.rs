@@ -28,7 +28,7 @@ use super::context::EtcdContext;
 use super::error::MetadataError;
 use super::image::{ClusterImage, ReplicaEntry};
 use super::keys::{Key, Keys, Record};
-use super::txn::{Guard, GuardedTxn, Operation, Outcome, Stored};
+use super::txn::{Guard, GuardedTxn, Operation, TxnOutcome, Stored};
 use crate::types::{BrokerId, random};
 
 /// How long a change waits until this broker's image contains it, unless a response of etcd may take longer.
@@ -143,17 +143,17 @@ impl EtcdContext {
                 let what = txn.what.clone();
                 let first = txn.operations.first().cloned();
                 match self.submit(txn.when(Guard::ChangedAt(self.keys.bytes(key), read))).await? {
-                    Outcome::Applied { revision } if is_reservation => return Ok(revision),
-                    Outcome::Applied { revision } => return self.visible(revision).await,
-                    Outcome::Rejected { revision, .. } => {
+                    TxnOutcome::Applied { revision } if is_reservation => return Ok(revision),
+                    TxnOutcome::Applied { revision } => return self.visible(revision).await,
+                    TxnOutcome::Rejected { revision, .. } => {
                         self.visible(revision).await?;
                         // The first retry has no pause: otherwise the broker that won would always be ahead with its next change.
                         if attempt > 1 {
                             self.back_off(attempt).await;
                         }
                     }
-                    Outcome::Unknown { .. } if is_reservation => {}
-                    Outcome::Unknown { why } => return self.after_lost_response(first, what, why).await,
+                    TxnOutcome::Unknown { .. } if is_reservation => {}
+                    TxnOutcome::Unknown { why } => return self.after_lost_response(first, what, why).await,
                 }
             }
             Err(error)
@@ -193,10 +193,10 @@ impl EtcdContext {
     }
 
     /// Sends a change. Fails immediately during an outage.
-    async fn submit(&self, txn: GuardedTxn) -> Result<Outcome, MetadataError> {
+    async fn submit(&self, txn: GuardedTxn) -> Result<TxnOutcome, MetadataError> {
         self.session.check_reachable()?;
         let outcome = self.connector.submit(txn).await;
-        if matches!(outcome, Ok(Outcome::Unknown { .. }) | Err(MetadataError::Unreachable { .. })) {
+        if matches!(outcome, Ok(TxnOutcome::Unknown { .. }) | Err(MetadataError::Unreachable { .. })) {
             self.session.wake.notify_one();
         }
         outcome

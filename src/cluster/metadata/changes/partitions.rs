@@ -10,7 +10,7 @@ use crate::metadata::handle::Metadata;
 use crate::metadata::txn::partitions::{
     PartitionChange, change_partitions, has_failed_guard, pack, partitions_unchanged,
 };
-use crate::metadata::txn::{COMPARES_MAX, Outcome};
+use crate::metadata::txn::{COMPARES_MAX, TxnOutcome};
 use crate::types::{PartitionEpoch, TopicId};
 
 /// Maximum number of concurrent transactions of one call.
@@ -56,9 +56,9 @@ impl Metadata {
                 let txn = partitions_unchanged(&context.keys, topic, some);
                 let what = txn.what.clone();
                 match context.submit(txn).await? {
-                    Outcome::Applied { .. } => {}
-                    Outcome::Rejected { .. } => return Ok(false),
-                    Outcome::Unknown { why } => return Err(MetadataError::UnknownOutcome { what, why }),
+                    TxnOutcome::Applied { .. } => {}
+                    TxnOutcome::Rejected { .. } => return Ok(false),
+                    TxnOutcome::Unknown { why } => return Err(MetadataError::UnknownOutcome { what, why }),
                 }
             }
             Ok(true)
@@ -84,11 +84,11 @@ async fn change_all(context: &EtcdContext, changes: Vec<PartitionChange>) -> Vec
         }
         let Some((indexes, outcome)) = under_way.next().await else { break };
         let outcome = match outcome {
-            Ok(Outcome::Applied { revision }) => {
+            Ok(TxnOutcome::Applied { revision }) => {
                 written = written.max(revision);
                 PartitionOutcome::Written(PartitionEpoch(revision))
             }
-            Ok(Outcome::Rejected { found, .. }) => {
+            Ok(TxnOutcome::Rejected { found, .. }) => {
                 let stands = |change| !has_failed_guard(keys, change, &found);
                 let rejected = indexes.len();
                 let standing: Vec<usize> =
@@ -99,7 +99,7 @@ async fn change_all(context: &EtcdContext, changes: Vec<PartitionChange>) -> Vec
                 }
                 continue;
             }
-            Ok(Outcome::Unknown { why }) => PartitionOutcome::Unknown { why },
+            Ok(TxnOutcome::Unknown { why }) => PartitionOutcome::Unknown { why },
             Err(error) => not_written(error),
         };
         for index in indexes {

@@ -5,7 +5,7 @@ use etcd_client::{GetOptions, SortOrder, SortTarget};
 use crate::metadata::error::MetadataError;
 use crate::metadata::etcd::client::Connector;
 use crate::metadata::keys::prefix_end;
-use crate::metadata::txn::{GuardedTxn, Outcome};
+use crate::metadata::txn::{GuardedTxn, TxnOutcome};
 use crate::types::random;
 
 /// Maximum number of attempts while other clients keep taking the next number.
@@ -34,9 +34,9 @@ impl Connector {
             let txn = write(number);
             let what = txn.what.clone();
             match self.submit(txn).await? {
-                Outcome::Applied { .. } => return Ok(number),
-                Outcome::Rejected { .. } => {}
-                Outcome::Unknown { why } => return Err(MetadataError::UnknownOutcome { what, why }),
+                TxnOutcome::Applied { .. } => return Ok(number),
+                TxnOutcome::Rejected { .. } => {}
+                TxnOutcome::Unknown { why } => return Err(MetadataError::UnknownOutcome { what, why }),
             }
         }
         Err(MetadataError::Conflict { what: "a number".to_owned(), attempts: ATTEMPTS })

@@ -21,7 +21,7 @@ use super::{channel, tls};
 use crate::metadata::error::MetadataError;
 use crate::metadata::keys::{Keys, prefix_end};
 use crate::metadata::options::ConnectionOptions;
-use crate::metadata::txn::{GuardedTxn, Outcome, Stored};
+use crate::metadata::txn::{GuardedTxn, TxnOutcome, Stored};
 use crate::net;
 
 /// Largest response accepted from etcd. Pages are much smaller, but one of our own Txns or a watch response under load
@@ -368,7 +368,7 @@ impl Connector {
     /// Sends one guarded change. A lost response is an outcome, not an error.
     ///
     /// Errors: [`MetadataError`] if nothing was changed and the request cannot take effect later: too large, refused, or never sent.
-    pub fn submit(&self, txn: GuardedTxn) -> BoxFuture<'_, Result<Outcome, MetadataError>> {
+    pub fn submit(&self, txn: GuardedTxn) -> BoxFuture<'_, Result<TxnOutcome, MetadataError>> {
         Box::pin(async move {
             txn.check()?;
             let what = txn.what.clone();
@@ -382,7 +382,7 @@ impl Connector {
                 Ok(txn) => {
                     let revision = txn.header().map_or(0, etcd_client::ResponseHeader::revision);
                     if txn.succeeded() {
-                        return Ok(Outcome::Applied { revision });
+                        return Ok(TxnOutcome::Applied { revision });
                     }
                     let mut found = Vec::new();
                     for response in txn.op_responses() {
@@ -390,9 +390,9 @@ impl Connector {
                             found.extend(get.kvs().iter().map(Stored::from));
                         }
                     }
-                    Ok(Outcome::Rejected { revision, found })
+                    Ok(TxnOutcome::Rejected { revision, found })
                 }
-                Err(CallError::Transient { why, changed_nothing: false }) => Ok(Outcome::Unknown { why }),
+                Err(CallError::Transient { why, changed_nothing: false }) => Ok(TxnOutcome::Unknown { why }),
                 Err(error) => Err(error.about(&what)),
             }
         })

@@ -50,10 +50,10 @@ pub(super) struct Login {
     /// The result of the last login, until etcd refuses it.
     identity: Mutex<Option<Identity>>,
     /// Locked while a login runs.
-    last_failure: Arc<tokio::sync::Mutex<Option<Failure>>>,
+    last_failure: Arc<tokio::sync::Mutex<Option<LoginFailure>>>,
 }
 
-struct Failure {
+struct LoginFailure {
     error: CallError,
     /// Another password is tried without a pause.
     password: String,
@@ -127,7 +127,7 @@ impl Login {
             let in_a_row = last_failure.take().map_or(1, |failure| failure.in_a_row.saturating_add(1));
             match result.clone() {
                 Ok(identity) => *login.identity.lock() = Some(identity),
-                Err(error) => *last_failure = Some(Failure { error, password, at: Instant::now(), in_a_row }),
+                Err(error) => *last_failure = Some(LoginFailure { error, password, at: Instant::now(), in_a_row }),
             }
             result
         };

@@ -15,7 +15,7 @@ use crate::metadata::error::MetadataError;
 use crate::metadata::etcd::call_error::CallError;
 use crate::metadata::etcd::client::Connector;
 use crate::metadata::keys::{ClusterValue, Key, Keys};
-use crate::metadata::txn::{Guard, GuardedTxn, Outcome};
+use crate::metadata::txn::{Guard, GuardedTxn, TxnOutcome};
 use crate::types::Millis;
 
 /// How far the lead in the cluster's record may fall behind. Entries after a restore hide it once they are as many as the revisions of the backup
@@ -69,7 +69,7 @@ let Some(stored) = stored else { return Ok(false) };
         let txn = GuardedTxn::new("change of the cluster's record")
             .when(Guard::Is(key.clone(), stored.value))
             .put(key, record.with(next).encode());
-        if matches!(self.submit(txn).await?, Outcome::Applied { .. }) && is_restore {
+        if matches!(self.submit(txn).await?, TxnOutcome::Applied { .. }) && is_restore {
             warn!("etcd was restored from a backup: the logs of the replicas decide which one leads");
         }
         Ok(true)

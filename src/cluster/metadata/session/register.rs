@@ -19,7 +19,7 @@ use crate::metadata::restore::detection::{self, RestoreSigns};
 use crate::metadata::restore::history;
 use crate::metadata::state_file::{PersistedSession, StateFile};
 use crate::metadata::txn::builders::{self, ClusterKey};
-use crate::metadata::txn::{Outcome, Stored};
+use crate::metadata::txn::{TxnOutcome, Stored};
 use crate::metadata::watch::load::load;
 use crate::types::ids::encode_uuid;
 use crate::types::mutation::{Mutation, mutated};
@@ -103,7 +103,7 @@ impl Registrar {
             let txn = builders::register(&self.keys, id, &value, lease, lost, cluster);
             let txn = builders::as_last_registration(txn, &self.keys, id, incarnation, last);
             match self.connector.submit(txn).await? {
-                Outcome::Applied { revision } => {
+                TxnOutcome::Applied { revision } => {
                     if lost && !data_may_be_lost {
                         warn!(
                             broker = %id,
@@ -115,12 +115,12 @@ impl Registrar {
                     info!(broker = %id, broker_epoch = %epoch, ttl_s = granted.as_secs(), "registered");
                     return Ok(AcceptedRegistration { broker: id, epoch, lease, granted, deadline });
                 }
-                Outcome::Unknown { why } => {
+                TxnOutcome::Unknown { why } => {
                     // The transaction needs its lease: after the revocation it can no longer take effect.
                     self.connector.revoke(lease).await?;
                     return Err(MetadataError::Unreachable { why, since: Duration::ZERO });
                 }
-                Outcome::Rejected { found, .. } => {
+                TxnOutcome::Rejected { found, .. } => {
                     let _ = self.connector.revoke(lease).await;
                     let live = self.keys.bytes(&Key::BrokerLive(id));
                     if let Some(holder) = found.into_iter().find(|stored| stored.key == live) {

@@ -19,7 +19,7 @@ use super::{Session, probe};
 use crate::metadata::error::MetadataError;
 use crate::metadata::outage::Traffic;
 use crate::metadata::restore::detection::STALE_READS_MAX;
-use crate::metadata::txn::{Outcome, builders};
+use crate::metadata::txn::{TxnOutcome, builders};
 use crate::types::{BrokerEpoch, task};
 
 /// Time between attempts to register again if an operator has to act.
@@ -217,15 +217,15 @@ impl Supervisor {
         let txn = builders::candidacy(&self.registrar.keys, id, epoch, lease);
         self.campaign = Some(task::spawn(async move {
             match connector.submit(txn).await {
-                Ok(Outcome::Applied { revision }) => session.set_candidacy(lease, revision),
-                Ok(Outcome::Rejected { found, .. }) => {
+                Ok(TxnOutcome::Applied { revision }) => session.set_candidacy(lease, revision),
+                Ok(TxnOutcome::Rejected { found, .. }) => {
                     // An earlier attempt succeeded although its response was lost.
                     if let Some(candidate) = found.first().filter(|found| found.lease == lease) {
                         session.set_candidacy(lease, candidate.create_revision);
                     }
                 }
                 // The next renewal tries again.
-                Ok(Outcome::Unknown { .. }) | Err(_) => {}
+                Ok(TxnOutcome::Unknown { .. }) | Err(_) => {}
             }
         }));
     }

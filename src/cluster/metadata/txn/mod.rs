@@ -1,6 +1,6 @@
 //! One guarded transaction: its guards, operations and outcome.
 //!
-//! Every write to etcd is a [`GuardedTxn`]. Its size is checked against etcd's limits before it is sent (rule E11). Its [`Outcome`]
+//! Every write to etcd is a [`GuardedTxn`]. Its size is checked against etcd's limits before it is sent (rule E11). Its [`TxnOutcome`]
 //! distinguishes a rejection from a lost response. The transactions are defined in [`builders`].
 
 pub mod builders;
@@ -140,7 +140,7 @@ impl Stored {
 
 /// The outcome of a [`GuardedTxn`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Outcome {
+pub enum TxnOutcome {
     /// The change was applied.
     Applied {
         /// The revision of the change.

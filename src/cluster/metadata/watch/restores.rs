@@ -16,7 +16,7 @@ use crate::metadata::restore::detection::{IndexAheadOfRevision, RestoreSigns, ST
 use crate::metadata::restore::held;
 use crate::metadata::restore::history;
 use crate::metadata::restore::last_write::InHistory;
-use crate::metadata::txn::Outcome;
+use crate::metadata::txn::TxnOutcome;
 use crate::sys::files::small_file;
 use crate::types::task;
 
@@ -168,7 +168,7 @@ impl ImageWatcher {
         }
 
         for change in held::hold(&self.context.keys, known, fresh, lost, &source) {
-            if !matches!(self.context.connector.submit(change).await?, Outcome::Applied { .. }) {
+            if !matches!(self.context.connector.submit(change).await?, TxnOutcome::Applied { .. }) {
                 return Ok(false);
             }
         }

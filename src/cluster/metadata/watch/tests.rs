@@ -20,7 +20,7 @@ use crate::metadata::image::{BrokerImage, ReplicaData, ReplicaEntry};
 use crate::metadata::keys::{Key, Record};
 use crate::metadata::session::Session;
 use crate::metadata::session::register::Registrar;
-use crate::metadata::txn::{GuardedTxn, Outcome};
+use crate::metadata::txn::{GuardedTxn, TxnOutcome};
 use crate::metadata::{ConnectionOptions, MetadataError, MetadataOptions};
 use crate::types::BrokerId;
 use crate::types::mutation::{Mutation, guarded};
@@ -85,7 +85,7 @@ impl Fixture {
         let key = context.keys.bytes(&Key::BrokerLive(BrokerId(id)));
         let value = Record::new(BrokerImage::default()).encode();
         let outcome = context.connector.submit(GuardedTxn::new("test").put(key.clone(), value.clone())).await;
-        let Ok(Outcome::Applied { revision }) = outcome else { panic!("{outcome:?}") };
+        let Ok(TxnOutcome::Applied { revision }) = outcome else { panic!("{outcome:?}") };
         KeyEvent { key, mod_revision: revision, change: Change::Put { value, create_revision: revision } }
     }
 

@@ -8,7 +8,7 @@ use crate::protocol::messages::share_state::{NO_START, StateBatch};
 
 /// The delivery state of a record. A later variant never changes back to an earlier one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub enum Outcome {
+pub enum RecordOutcome {
     /// It is delivered again.
     #[default]
     Unfinished = 0,
@@ -21,17 +21,17 @@ pub enum Outcome {
 /// The state of a record. Of two states of one record, the greater is the later.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Delivery {
-    pub outcome: Outcome,
+    pub outcome: RecordOutcome,
     /// The number of its deliveries that have ended.
     pub count: i16,
 }
 
 impl Delivery {
     /// The state of all finished records, so that neighbours are one range.
-    pub const FINISHED: Self = Self { outcome: Outcome::Finished, count: 0 };
+    pub const FINISHED: Self = Self { outcome: RecordOutcome::Finished, count: 0 };
 
     pub fn is_finished(self) -> bool {
-        self.outcome == Outcome::Finished
+        self.outcome == RecordOutcome::Finished
     }
 }
 
@@ -72,7 +72,7 @@ impl Progress {
 
     /// Whether records wait for the dead-letter topic.
     pub fn has_dead_letters(&self) -> bool {
-        self.records.iter().any(|(_, delivery)| delivery.outcome == Outcome::Archiving)
+        self.records.iter().any(|(_, delivery)| delivery.outcome == RecordOutcome::Archiving)
     }
 
     /// The number of these offsets that are not finished.
@@ -136,8 +136,8 @@ impl Progress {
         for batch in batches {
             let delivery = match batch.state {
                 2 | 4 => Delivery::FINISHED,
-                3 => Delivery { outcome: Outcome::Archiving, count: batch.deliveries },
-                _ => Delivery { outcome: Outcome::Unfinished, count: batch.deliveries },
+                3 => Delivery { outcome: RecordOutcome::Archiving, count: batch.deliveries },
+                _ => Delivery { outcome: RecordOutcome::Unfinished, count: batch.deliveries },
             };
             self.advance(batch.first_offset..batch.last_offset.saturating_add(1), |_| delivery);
         }

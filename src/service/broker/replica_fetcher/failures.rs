@@ -11,12 +11,12 @@ use crate::broker::context::partitions::PartitionId;
 #[derive(Default)]
 pub(super) struct Failures {
     /// The failure of the connection to the leader.
-    connection: Option<Failure>,
-    partitions: BTreeMap<PartitionId, Failure>,
+    connection: Option<LastingFailure>,
+    partitions: BTreeMap<PartitionId, LastingFailure>,
 }
 
 #[derive(Debug, Clone)]
-pub struct Failure {
+pub struct LastingFailure {
     since: Instant,
     /// How many partitions are not fetched because of it.
     pub partitions: usize,
@@ -30,7 +30,7 @@ impl Failures {
     pub fn connection_failed(&mut self, partitions: usize, cause: String) -> Duration {
         let since = self.connection.as_ref().map_or_else(tokio::time::Instant::now, |failure| failure.since);
         let repair = "check that broker, the network, and the settings of the inter-broker listener";
-        self.connection = Some(Failure { since, partitions, cause, repair });
+        self.connection = Some(LastingFailure { since, partitions, cause, repair });
         since.elapsed()
     }
 
@@ -40,7 +40,7 @@ impl Failures {
 
     pub fn partition_failed(&mut self, key: PartitionId, cause: String, repair: &'static str) {
         let since = self.partitions.get(&key).map_or_else(tokio::time::Instant::now, |failure| failure.since);
-        self.partitions.insert(key, Failure { since, partitions: 1, cause, repair });
+        self.partitions.insert(key, LastingFailure { since, partitions: 1, cause, repair });
     }
 
     pub fn forget_partition(&mut self, key: PartitionId) {
@@ -52,8 +52,8 @@ impl Failures {
     }
 
     /// The failures that began at least `time` ago. A failed connection counts as one failure for all of its partitions.
-    pub fn lasting(&self, time: Duration) -> Vec<Failure> {
-        let lasts = |failure: &&Failure| failure.since.elapsed() >= time;
+    pub fn lasting(&self, time: Duration) -> Vec<LastingFailure> {
+        let lasts = |failure: &&LastingFailure| failure.since.elapsed() >= time;
         match self.connection.as_ref().filter(lasts) {
             Some(connection) => vec![connection.clone()],
             None => self.partitions.values().filter(lasts).cloned().collect(),

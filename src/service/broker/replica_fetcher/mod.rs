@@ -24,7 +24,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use self::failures::{Failure, Failures};
+use self::failures::{LastingFailure, Failures};
 use self::worker::Worker;
 use super::context::links::Links;
 use super::context::partitions::PartitionId;
@@ -232,7 +232,7 @@ impl Fetchers {
     }
 
     /// The failures that have lasted for at least `time`.
-    pub fn failures(&self, time: Duration) -> Vec<Failure> {
+    pub fn failures(&self, time: Duration) -> Vec<LastingFailure> {
         self.state.lock().workers.values().flat_map(|inbox| inbox.failures.lock().lasting(time)).collect()
     }
 

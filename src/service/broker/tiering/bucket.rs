@@ -13,14 +13,14 @@ use crate::log::{Permit, ReadError, RemovalReason, UNKNOWN_END};
 use crate::metadata::image::{ClusterImage, ConfigEntity};
 use crate::metadata::keys::Key;
 use crate::metadata::tiers;
-use crate::tier::{Bucket as _, Failure, Marker, Store, TierError, TierResult, prefix_of_generation};
+use crate::tier::{Bucket as _, TierFailure, Marker, Store, TierError, TierResult, prefix_of_generation};
 use crate::types::TopicId;
 
 /// The pause while work is left.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Keeps the last `failure` for health. Makes no call while there is nothing to do.
-pub(super) async fn run(cx: &BrokerContext, store: &Store, failure: &Mutex<Option<Failure>>) {
+pub(super) async fn run(cx: &BrokerContext, store: &Store, failure: &Mutex<Option<TierFailure>>) {
     if store.config().url.is_none() {
         return;
     }
@@ -44,7 +44,7 @@ pub(super) async fn run(cx: &BrokerContext, store: &Store, failure: &Mutex<Optio
                 outcome = outcome.and(empty(cx, store, topic, generation).await);
             }
         }
-        Failure::note(&mut failure.lock(), outcome.err(), began);
+        TierFailure::note(&mut failure.lock(), outcome.err(), began);
 
         pause = (checked.is_none() || image.tiers_to_empty().next().is_some()).then_some(Duration::ZERO);
         if pause.is_some() {

@@ -10,7 +10,7 @@ use crate::broker::context::BrokerContext;
 use crate::broker::context::health::LASTING;
 use crate::client::reports::{Message, Problem, ProblemKind};
 use crate::metadata::image::{ClusterImage, SelectedTopics};
-use crate::tier::{Backlog, Failure, Loss, Status, Store, TierError, TierLeader, plan};
+use crate::tier::{Backlog, TierFailure, Loss, Status, Store, TierError, TierLeader, plan};
 use crate::types::TopicPartition;
 use crate::types::words::{count, count_with_first};
 
@@ -27,7 +27,7 @@ struct Led {
 }
 
 /// `of_bucket`: the failure of [`super::bucket`].
-pub(super) async fn run(cx: &BrokerContext, store: &Store, of_bucket: &Mutex<Option<Failure>>) {
+pub(super) async fn run(cx: &BrokerContext, store: &Store, of_bucket: &Mutex<Option<TierFailure>>) {
     let mut tiered = SelectedTopics::new(ClusterImage::is_tiered);
     loop {
         let image = cx.image();
@@ -55,11 +55,11 @@ pub(super) async fn run(cx: &BrokerContext, store: &Store, of_bucket: &Mutex<Opt
     }
 }
 
-fn lasts(cx: &BrokerContext, failure: &Failure) -> bool {
+fn lasts(cx: &BrokerContext, failure: &TierFailure) -> bool {
     cx.clock.elapsed() >= failure.since + LASTING
 }
 
-fn failing(cx: &BrokerContext, led: &[Led], of_bucket: Option<Failure>) -> Option<Problem> {
+fn failing(cx: &BrokerContext, led: &[Led], of_bucket: Option<TierFailure>) -> Option<Problem> {
     let failed = led.iter().filter_map(|one| {
         let of_read =
             one.status.failed_read.iter().map(|read| &read.failure).filter(|it| !it.error.is_loss());

@@ -23,7 +23,7 @@ use crate::metadata::PartitionOutcome;
 use crate::metadata::image::apply::{self, KeyEvent};
 use crate::metadata::image::{ClusterImage, ConfigEntity, ReplicaEntry};
 use crate::metadata::keys::{BrokerImage, Key, Record};
-use crate::metadata::txn::Outcome;
+use crate::metadata::txn::TxnOutcome;
 use crate::metadata::txn::builders::{self, ClusterKey};
 use crate::metadata::txn::partitions::{
     PartitionChange, change_partitions, has_failed_guard, pack, partitions_unchanged,

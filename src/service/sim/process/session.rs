@@ -53,7 +53,7 @@ disk.error = false;
     ) {
         let now = context.now;
         match response {
-            EtcdResponse::Outcome(Outcome::Applied { revision }) => {
+            EtcdResponse::TxnOutcome(TxnOutcome::Applied { revision }) => {
                 let epoch = BrokerEpoch(revision);
                 self.deadline = sent + TTL - MARGIN;
                 self.suspicions = 0;
@@ -69,7 +69,7 @@ disk.error = false;
                 disk.error = false;
                 self.data_may_be_lost = false;
             }
-            EtcdResponse::Outcome(Outcome::Rejected { found, .. }) => {
+            EtcdResponse::TxnOutcome(TxnOutcome::Rejected { found, .. }) => {
                 self.session = Session::Away { next_at: now + TICK };
                 let live = keys().bytes(&Key::BrokerLive(self.id));
                 let Some(holder) = found.into_iter().find(|stored| stored.key == live) else { return };

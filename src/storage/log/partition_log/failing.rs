@@ -61,14 +61,14 @@ pub(in crate::log) enum Attempt {
 /// Why the last attempt to open or write a log's files failed.
 #[derive(Debug, Default)]
 pub(super) struct FailureState {
-    last: Mutex<Option<Box<Failure>>>,
+    last: Mutex<Option<Box<LogFailure>>>,
     /// Whether that failure is that the file of the active segment is permanently missing.
     pub lacks_active_file: AtomicBool,
 }
 
 /// The last operation that failed.
 #[derive(Debug, Clone)]
-struct Failure {
+struct LogFailure {
     attempt: Attempt,
     cause: String,
     /// The log's end at that time.
@@ -104,7 +104,7 @@ impl Log {
     ///
     /// Returns whether the log works again.
     pub fn try_again(self: &Arc<Self>, is_replaceable: bool) -> MaybeFuture<bool> {
-        let was_queued = |failure: &mut Failure| std::mem::replace(&mut failure.is_queued, true);
+        let was_queued = |failure: &mut LogFailure| std::mem::replace(&mut failure.is_queued, true);
         if self.failure.last.lock().as_deref_mut().is_none_or(was_queued) {
             return MaybeFuture::Ready(false);
         }
@@ -207,7 +207,7 @@ impl Log {
             failure.as_ref().map_or((now_ms, false), |it| (it.since_ms, it.is_queued));
         let health = health_after(now_ms - since_ms);
         *failure =
-            Some(Box::new(Failure { attempt, cause: cause.clone(), end, since_ms, health, is_queued }));
+            Some(Box::new(LogFailure { attempt, cause: cause.clone(), end, since_ms, health, is_queued }));
         let lacks_file = matches!(attempt, Attempt::Find) && health == LogHealth::NotWritten;
         self.failure.lacks_active_file.store(lacks_file, Ordering::Relaxed);
         drop(failure);
@@ -223,7 +223,7 @@ impl Log {
         log_dir.health_changed();
     }
 
-    fn end_failure(&self, has_ended: impl FnOnce(&Failure) -> bool) {
+    fn end_failure(&self, has_ended: impl FnOnce(&LogFailure) -> bool) {
         let mut failure = self.failure.last.lock();
         let Some(ended) = failure.take_if(|failure| has_ended(failure)) else { return };
         self.failure.lacks_active_file.store(false, Ordering::Relaxed);
@@ -236,7 +236,7 @@ impl Log {
 
     /// Why the log keeps failing, unless the state of its directory explains it.
     pub(in crate::log) fn failing(&self) -> Option<FailingLog> {
-        let Failure { health, cause, .. } = *self.failure.last.lock().clone()?;
+        let LogFailure { health, cause, .. } = *self.failure.last.lock().clone()?;
         let is_own = match health {
             LogHealth::NotOpened => self.log_dir().check().is_ok(),
             LogHealth::NotWritten => self.log_dir().takes_records(),

@@ -19,7 +19,7 @@ const ARCHIVES: [&str; 2] = ["GLACIER", "DEEP_ARCHIVE"];
 const FOLDERS: [&str; 3] = ["store/", "backup/", "topics/"];
 const SIGNATURE_LASTS: Duration = Duration::from_mins(15);
 
-type Failure = Box<dyn Error + Send + Sync>;
+type LifecycleError = Box<dyn Error + Send + Sync>;
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Lifecycle {
@@ -42,7 +42,7 @@ impl LifecycleReader {
         self.try_read(probe).await.map_err(|source| object_store::Error::Generic { store: "S3", source })
     }
 
-    async fn try_read(&self, probe: &Path) -> Result<Lifecycle, Failure> {
+    async fn try_read(&self, probe: &Path) -> Result<Lifecycle, LifecycleError> {
         let rules =
             self.get(&Path::default(), SignedUrlOptions::new().with_query([("lifecycle", "")])).await?;
         let mut lifecycle = match rules.status().as_u16() {
@@ -66,7 +66,7 @@ impl LifecycleReader {
         Ok(lifecycle)
     }
 
-    async fn get(&self, path: &Path, query: SignedUrlOptions) -> Result<HttpResponse, Failure> {
+    async fn get(&self, path: &Path, query: SignedUrlOptions) -> Result<HttpResponse, LifecycleError> {
         let url = self.bucket.signed_url_opts(Method::GET, path, SIGNATURE_LASTS, &query).await?;
         let mut request = HttpRequest::new(HttpRequestBody::empty());
         *request.uri_mut() = url.as_str().parse()?;
@@ -78,7 +78,7 @@ impl LifecycleReader {
 
 impl Lifecycle {
     /// Reads the response to GetBucketLifecycleConfiguration.
-    fn of_rules(xml: &[u8], prefix: &str) -> Result<Self, Failure> {
+    fn of_rules(xml: &[u8], prefix: &str) -> Result<Self, LifecycleError> {
         let configuration: Configuration = quick_xml::de::from_reader(xml)?;
         let path_of = |folder| format!("{prefix}/{folder}").trim_start_matches('/').to_owned();
 

@@ -79,7 +79,7 @@ pub struct TierLeader {
 #[derive(Debug, Clone, Default)]
 pub struct Status {
     /// Why the claim or the last round has failed.
-    pub failure: Option<Failure>,
+    pub failure: Option<TierFailure>,
     /// The one at the lowest offset.
     pub failed_read: Option<FailedRead>,
     /// What the claim or the last round has found: see [`TierLeader::loss`].
@@ -103,18 +103,18 @@ pub struct Backlog {
 pub struct FailedRead {
     offset: Offset,
     remote_segment: RemoteSegment,
-    pub failure: Failure,
+    pub failure: TierFailure,
 }
 
 #[derive(Debug, Clone)]
-pub struct Failure {
+pub struct TierFailure {
     /// The last one.
     pub error: TierError,
     /// When the first of the failed attempts began.
     pub since: Duration,
 }
 
-impl Failure {
+impl TierFailure {
     /// Updates what is `known` after an attempt that `began` at that time, and has ended with or without an `error`.
     pub fn note(known: &mut Option<Self>, error: Option<TierError>, began: Duration) {
         let since = known.as_ref().map_or(began, |failure| failure.since);
@@ -241,7 +241,7 @@ impl TierLeader {
                 };
 
                 drop(fence);
-                Failure::note(&mut leader.status.lock().failure, Some(error), began);
+                TierFailure::note(&mut leader.status.lock().failure, Some(error), began);
                 tokio::time::sleep(PAUSE).await;
             }
             false

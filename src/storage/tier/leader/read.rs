@@ -6,7 +6,7 @@ use std::task::{Poll, ready};
 
 use bytes::Bytes;
 
-use super::{FailedRead, Failure, TierLeader};
+use super::{FailedRead, TierFailure, TierLeader};
 use crate::log::{AbortedTransaction, Read, ReadCursor, ReadError, ReadOptions};
 use crate::protocol::records::batch;
 use crate::tier::cache::{Key, Need};
@@ -132,7 +132,7 @@ impl TierLeader {
         if known.as_ref().is_none_or(|first| offset <= first.offset) {
             let since = known.as_ref().map_or(self.storage.clock.elapsed(), |first| first.failure.since);
             *known =
-                Some(FailedRead { offset, remote_segment: *remote_segment, failure: Failure { error: error.clone(), since } });
+                Some(FailedRead { offset, remote_segment: *remote_segment, failure: TierFailure { error: error.clone(), since } });
         }
         error
     }

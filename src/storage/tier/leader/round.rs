@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use ketcd_base::{debug, warn};
 
-use super::{Failure, TierLeader};
+use super::{TierFailure, TierLeader};
 use crate::config::TopicConfig;
 use crate::log::{ReadError, RemovalReason};
 use crate::tier::error::{TierError, TierResult};
@@ -359,8 +359,8 @@ impl TierLeader {
     fn note_outcome(&self, outcome: TierResult<Next>, began: Duration) -> Duration {
         let interval = self.storage.store.config().task_interval;
         let mut status = self.status.lock();
-        Failure::note(&mut status.failure, outcome.as_ref().err().cloned(), began);
-        let Some(Failure { error, since }) = &status.failure else {
+        TierFailure::note(&mut status.failure, outcome.as_ref().err().cloned(), began);
+        let Some(TierFailure { error, since }) = &status.failure else {
             return if matches!(outcome, Ok(Next::Now)) { Duration::ZERO } else { interval };
         };
 

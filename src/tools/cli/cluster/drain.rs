@@ -78,11 +78,18 @@ pub async fn run(args: DrainArgs) -> Outcome {
         drained = Drained { draining: false, waiting: 0, ..drained };
     } else {
         let mut progress = Progress::default();
+        let mut has_named_leaderless = false;
         ended = retry(args.wait.unwrap_or(Some(WAIT)), async || {
-            drained = drain_status(cluster.all_topics().await?, broker, replicas);
+            let metadata = cluster.all_topics().await?;
+            drained = drain_status(metadata, broker, replicas);
             if drained.waiting == 0 {
                 return Ok(());
             }
+            if replicas && !has_named_leaderless && let Some(partition) = first_leaderless(metadata, broker) {
+                message!("{partition} has no leader, so its replica cannot be copied: see `ketcd why {partition}`");
+                has_named_leaderless = true;
+            }
+
             let held = format!(", has {}", count(drained.replicas, "replica"));
             let held = if replicas { held.as_str() } else { "" };
             progress.show(|| format!("broker {broker} leads {}{held}", count(drained.leaders, "partition")));
@@ -120,6 +127,15 @@ fn drain_status(metadata: &MetadataResponse, broker: i32, replicas: bool) -> Dra
     let held = replicas_on(metadata, broker);
     let waiting = if replicas { held } else { shared };
     Drained { broker, draining: true, leaders: led.len(), replicas: held, waiting, needed_logs: None }
+}
+
+/// The name of a partition that has a replica on the broker, and no leader.
+fn first_leaderless(metadata: &MetadataResponse, broker: i32) -> Option<String> {
+    metadata.topics.iter().find_map(|topic| {
+        let mut leaderless = topic.partitions.iter().filter(|partition| partition.leader_id.0 < 0);
+        let partition = leaderless.find(|partition| partition.replica_nodes.iter().any(|id| id.0 == broker))?;
+        Some(format!("{}-{}", name_of(topic), partition.partition_index))
+    })
 }
 
 /// The number of partitions with a replica on the broker.

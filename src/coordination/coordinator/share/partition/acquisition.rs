@@ -5,7 +5,7 @@ use std::ops::Range;
 use rangemap::RangeMap;
 
 use super::{SharePartition, Step};
-use crate::coordinator::share::progress::{Delivery, Outcome};
+use crate::coordinator::share::progress::{Delivery, RecordOutcome};
 use crate::protocol::messages::share_fetch::AcquiredRecords;
 
 /// A batch of the log.
@@ -165,7 +165,7 @@ impl SharePartition {
     /// The records among `offsets` that are available or acquired, in order.
     fn in_delivery(&self, offsets: Range<i64>) -> impl Iterator<Item = (Range<i64>, Delivery)> + '_ {
         let states = self.progress.states(offsets);
-        without(states.filter(|(_, delivery)| delivery.outcome == Outcome::Unfinished), &self.pauses)
+        without(states.filter(|(_, delivery)| delivery.outcome == RecordOutcome::Unfinished), &self.pauses)
     }
 
     /// The available records among `offsets`, in order.

@@ -16,7 +16,7 @@ use rangemap::{RangeMap, RangeSet};
 
 pub use self::acknowledgement::{AcknowledgeType, Acknowledgements, Refused};
 pub use self::acquisition::{Acquisition, LogBatch};
-use super::progress::{Delivery, Outcome, Progress};
+use super::progress::{Delivery, RecordOutcome, Progress};
 use crate::config::DeliveryRules;
 use crate::types::Millis;
 
@@ -101,7 +101,7 @@ impl SharePartition {
     /// Finishes the records below `offset`, which the log does not have any more. Archiving ones still get their dead letters, and so may
     /// acquired ones.
     pub fn skip_to(&mut self, offset: i64) {
-        let later = |it: Delivery| if it.outcome == Outcome::Archiving { it } else { Delivery::FINISHED };
+        let later = |it: Delivery| if it.outcome == RecordOutcome::Archiving { it } else { Delivery::FINISHED };
         if offset > self.progress.start() {
             self.pauses.remove(-1..offset);
             for offsets in self.locks.gaps(&(0..offset)) {
@@ -127,7 +127,7 @@ impl SharePartition {
     /// The archiving records, in order.
     pub fn dead_letters(&self, rules: &DeliveryRules) -> impl Iterator<Item = DeadLetter> {
         let all = self.progress.states(0..self.progress.end());
-        all.filter(|(_, it)| it.outcome == Outcome::Archiving).flat_map(move |(offsets, it)| {
+        all.filter(|(_, it)| it.outcome == RecordOutcome::Archiving).flat_map(move |(offsets, it)| {
             offsets.map(move |offset| {
                 let is_rejected = it.count < rules.deliveries_max || self.rejected.contains(&offset);
                 DeadLetter { offset, deliveries: it.count, is_rejected }
@@ -174,11 +174,11 @@ impl SharePartition {
                     if let pause_ms @ 1.. = step.rules.pause_ms(count) {
                         self.pauses.insert(offsets.clone(), step.now_ms.saturating_add(pause_ms));
                     }
-                    Delivery { outcome: Outcome::Unfinished, count }
+                    Delivery { outcome: RecordOutcome::Unfinished, count }
                 }
                 _ if step.rules.has_dead_letter_topic => {
                     self.rejected.extend((kind == AcknowledgeType::Reject).then(|| offsets.clone()));
-                    Delivery { outcome: Outcome::Archiving, count }
+                    Delivery { outcome: RecordOutcome::Archiving, count }
                 }
                 _ => {
                     self.given_up.push(offsets.clone());

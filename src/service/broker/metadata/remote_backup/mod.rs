@@ -20,7 +20,7 @@ use crate::coordinator::share::ShareCoordinator;
 use crate::metadata::image::ClusterImage;
 use crate::metadata::keys::{Position, UNFINISHED};
 use crate::tier::backup::{self, Origin, Version};
-use crate::tier::{Failure, RemoteStorage, TierResult};
+use crate::tier::{TierFailure, RemoteStorage, TierResult};
 use crate::types::{LeaderEpoch, Offset};
 
 /// Pause between two looks for changes, and after a failure.
@@ -58,7 +58,7 @@ enum Job {
 #[derive(Default)]
 struct JobState {
     due: Duration,
-    failure: Option<Failure>,
+    failure: Option<TierFailure>,
 }
 
 struct Writer {
@@ -139,7 +139,7 @@ impl Writer {
             Err(_) => PACE,
         };
         state.due = self.cx.clock.elapsed() + pause;
-        Failure::note(&mut state.failure, outcome.err(), began);
+        TierFailure::note(&mut state.failure, outcome.err(), began);
     }
 
     fn report(&self, jobs: &BTreeMap<Job, JobState>) {
