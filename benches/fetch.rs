@@ -35,7 +35,7 @@ fn reads(criterion: &mut Criterion) {
                 from += (read.size_bytes / batch.len() * 16) as i64;
                 if from >= end.get() {
                     from = 0;
-cursor = None;
+                    cursor = None;
                 }
                 black_box(read.chunks)
             });

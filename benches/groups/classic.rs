@@ -72,7 +72,7 @@ async fn until_synced(settled: &mut mpsc::Receiver<i32>, members: usize) {
         let generation = settled.recv().await.expect("members live");
         if generation > newest {
             newest = generation;
-count = 0;
+            count = 0;
         }
         if generation == newest {
             count += 1;

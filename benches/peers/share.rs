@@ -104,7 +104,7 @@ impl Queue {
             let mut request =
                 member.request(got.iter().map(|(offsets, _)| std::ops::Range::clone(offsets)), ACCEPT);
             request.max_wait_ms = 500;
-request.max_records = self.records;
+            request.max_records = self.records;
             if self.records == 1 {
                 request.acquire_mode = RECORD_LIMIT;
             }

@@ -14,9 +14,9 @@
 
 mod idle;
 mod many;
-mod remote_segments;
 mod produce;
 mod read;
+mod remote_segments;
 mod replica;
 mod setup;
 mod table;

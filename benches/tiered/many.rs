@@ -95,7 +95,7 @@ async fn read(address: String, ends: Vec<i64>) -> (f64, Duration) {
                 bytes += batch.len();
                 longest_wait = longest_wait.max(one.waits_since.elapsed());
                 one.next = header.next_offset();
-one.waits_since = Instant::now();
+                one.waits_since = Instant::now();
             }
         }
         unread.retain(|one| one.next < one.end);

@@ -360,7 +360,7 @@ async fn group_and_offsets_survive_broker_restart() {
     assert_eq!(state_of(&mut peer, "kept").await, "Stable");
     let mut member = ClassicMember::new(&broker.address, "kept", 9).await;
     member.member = id;
-member.generation = generation;
+    member.generation = generation;
     assert_eq!(member.heartbeat().await, 0, "the member continues");
     let synced = member.sync(&[]).await;
     assert_eq!((synced.error_code, synced.assignment.as_ref()), (0, b"my share".as_ref()));

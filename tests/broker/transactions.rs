@@ -120,8 +120,8 @@ impl Producer {
         let response = self.end(commits, 5).await;
         assert_eq!(response.error_code, 0);
         self.producer = response.producer_id;
-self.epoch = response.producer_epoch;
-self.sequence = 0;
+        self.epoch = response.producer_epoch;
+        self.sequence = 0;
     }
 }
 
@@ -308,7 +308,7 @@ async fn transaction_is_aborted_after_its_timeout() {
         let mut producer = Producer::new(&id).await;
         let response = init(&mut producer.peer, &id, TIMEOUT_MS, 5).await;
         producer.producer = response.producer_id;
-producer.epoch = response.producer_epoch;
+        producer.epoch = response.producer_epoch;
         let begun_ms = now_ms();
         let error = producer.send(&topic, "late", ADDS_PARTITIONS).await;
         assert!(error == 0 || now_ms() - begun_ms >= i64::from(TIMEOUT_MS), "error {error}");

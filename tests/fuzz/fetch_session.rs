@@ -40,11 +40,12 @@ pub fn run(data: &[u8]) {
             _ => next,
         };
         let uses_ids = flags & 1 != 0;
-        let key = || if uses_ids { TopicKey::Id(topic_id()) } else { TopicKey::Name("t".into()) };
+        let topic = if uses_ids { TopicKey::Id(topic_id()) } else { TopicKey::Name("t".into()) };
+        let key = |index| PartitionKey { topic: topic.clone(), index };
         let named = indexes(named);
         let forgotten = indexes(forgotten);
-        let wanted = named.iter().map(|index| partition((key(), *index))).collect();
-        let gone: Vec<_> = forgotten.iter().map(|index| (key(), *index)).collect();
+        let wanted = named.iter().map(|index| partition(key(*index))).collect();
+        let gone: Vec<_> = forgotten.iter().map(|index| key(*index)).collect();
         let asked = SessionRequest { id, epoch, uses_ids, follower: flags & 2 != 0 };
         let begun = sessions.begin(asked, wanted, &gone, now);
         assert!(sessions.count() <= SESSIONS_MAX);
@@ -63,7 +64,8 @@ pub fn run(data: &[u8]) {
                 session.epoch = epoch.checked_add(1).unwrap_or(1);
                 session.partitions.retain(|index| !forgotten.contains(index));
                 session.partitions.extend(named);
-                let mut served: Vec<i32> = turn.session().partitions().iter().map(|it| it.key.1).collect();
+                let mut served: Vec<i32> =
+                    turn.session().partitions().iter().map(|it| it.key.index).collect();
                 served.sort_unstable();
                 assert!(served.iter().eq(&session.partitions), "{served:?}, not {:?}", session.partitions);
             }

@@ -71,15 +71,15 @@ pub fn options(endpoint: &str, id: Option<i32>, state: &Path) -> MetadataOptions
     let mut options = MetadataOptions::new(connection, "test", registration, state.to_owned());
     options.node_id = id.map(BrokerId);
     options.session_ttl = LONG_TTL;
-options.start_timeout = TIMEOUT;
-options.connection.request_timeout = harness::REQUEST_TIMEOUT;
+    options.start_timeout = TIMEOUT;
+    options.connection.request_timeout = harness::REQUEST_TIMEOUT;
     options
 }
 
 /// The default limits, for a broker that shall notice an outage.
 pub fn default_limits(options: &mut MetadataOptions) {
     options.session_ttl = SESSION_TTL;
-options.connection.request_timeout = REQUEST_TIMEOUT;
+    options.connection.request_timeout = REQUEST_TIMEOUT;
 }
 
 /// A broker and its state directory.

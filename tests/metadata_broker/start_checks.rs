@@ -79,7 +79,7 @@ async fn start_that_waits_for_an_operator_adds_only_its_lease_to_the_raft_log(se
     has_seen(&state, 1_000_000);
     let mut waiting = options(&server.endpoint(), Some(1), state.path());
     waiting.waits_for_operator = true;
-waiting.start_timeout = Duration::from_secs(1);
+    waiting.start_timeout = Duration::from_secs(1);
     let mut client = server.client().await;
     let before = client.status().await.unwrap().raft_applied_index();
     refusal(waiting).await;

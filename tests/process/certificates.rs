@@ -172,7 +172,11 @@ fn config_check_warns_of_what_keeps_brokers_from_connecting() {
     for (key_store, host, warning) in [
         ("version-1.pem", "localhost", None),
         ("version-1.pem", "kafka", Some("must have the host of advertised.listeners")),
-        ("version-1-foreign.pem", "localhost", Some("Put the CA of the certificate in ssl.truststore.location")),
+        (
+            "version-1-foreign.pem",
+            "localhost",
+            Some("Put the CA of the certificate in ssl.truststore.location"),
+        ),
         ("version-1-expired.pem", "localhost", Some("expired at")),
         ("sha512.pem", "localhost", Some("ECDSA with SHA-512")),
     ] {

@@ -218,7 +218,7 @@ async fn idempotent_producer_continues_without_duplicates_and_its_id_is_not_give
         assert!(producer.id > stored, "{} after {stored}", producer.id);
 
         producer.id = stored;
-producer.next_number = 6;
+        producer.next_number = 6;
         assert_eq!(producer.send_once(2).await, ErrorCode::OutOfOrderSequenceNumber);
         producer.next_number = 2;
         producer.send(2).await;

@@ -251,7 +251,7 @@ fn only_idle_connections_are_closed_after_timeout() {
                 return false;
             }
             n = n + 1;
-deadline = sent + IDLE;
+            deadline = sent + IDLE;
             // The pace of the busy client.
             pause_blocking(IDLE / 8);
         }

@@ -251,14 +251,17 @@ impl Tiered {
             starts.sort_unstable();
             starts
         };
-        let is_so =
-            starts(".log") == remote_segments && starts(".meta") == remote_segments && objects.len() == 2 * remote_segments.len();
+        let is_so = starts(".log") == remote_segments
+            && starts(".meta") == remote_segments
+            && objects.len() == 2 * remote_segments.len();
         is_so.then_some(()).ok_or_else(|| objects.join("\n"))
     }
 
     #[track_caller]
     pub fn until_only(&self, remote_segments: &[i64]) {
-        eventually_blocking(&format!("the bucket has only the remote segments {remote_segments:?}"), || self.has_only(remote_segments));
+        eventually_blocking(&format!("the bucket has only the remote segments {remote_segments:?}"), || {
+            self.has_only(remote_segments)
+        });
     }
 
     #[track_caller]

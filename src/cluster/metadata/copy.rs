@@ -19,7 +19,7 @@ use super::inspect::StoredCluster;
 use super::keys::{ClusterValue, Key, Position, Record, UNFINISHED};
 use super::restore::detection::{IndexAheadOfRevision, RestoreSigns};
 use super::restore::held;
-use super::txn::{Guard, GuardedTxn, TxnOutcome, Stored, batches};
+use super::txn::{Guard, GuardedTxn, Stored, TxnOutcome, batches};
 use super::watch::load::load;
 use crate::types::{Clock, Millis};
 

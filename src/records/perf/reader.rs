@@ -42,7 +42,7 @@ impl PartitionReader {
     /// Sets the most bytes of a fetch, and whether the CRC of each batch is checked.
     pub fn with(mut self, bytes_max: i32, checks_crc: bool) -> Self {
         self.bytes_max = bytes_max;
-self.checks_crc = checks_crc;
+        self.checks_crc = checks_crc;
         self
     }
 

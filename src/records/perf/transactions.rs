@@ -108,7 +108,7 @@ impl<'a> Producer<'a> {
             }
             check("commit", response.error_code, None)?;
             self.producer = response.producer_id;
-self.epoch = response.producer_epoch;
+            self.epoch = response.producer_epoch;
             return Ok(());
         }
     }

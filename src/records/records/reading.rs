@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::time::Instant;
 
 use super::format::{Header, RecordView, Text};
 use super::transactions::{TransactionState, states};
@@ -63,6 +64,8 @@ pub struct TopicReader<S> {
     pub sink: S,
     /// The next fetch must return the list of aborted transactions.
     needs_aborted: bool,
+    /// Since when each fetch of a partition has returned a storage error.
+    unreadable_since: BTreeMap<i32, Instant>,
 }
 
 impl<S: Sink> TopicReader<S> {
@@ -80,6 +83,7 @@ impl<S: Sink> TopicReader<S> {
             high_watermarks: BTreeMap::new(),
             sink,
             needs_aborted: false,
+            unreadable_since: BTreeMap::new(),
         }
     }
 
@@ -138,7 +142,7 @@ impl<S: Sink> TopicReader<S> {
         let mut lost = Ok(());
         for (leader, response) in cluster.call_brokers(requests, version_max(&self.topic)).await {
             match response {
-                Ok(response) => is_stale |= self.read(&response, isolation).await?,
+                Ok(response) => is_stale |= self.read(&response, isolation, cluster.timeout).await?,
                 Err(error)
                     if leaders.get(&leader).into_iter().flatten().all(|it| self.gives_up(*it, &error)) => {}
                 Err(error) if error.kind == ErrorKind::Unreachable => lost = Err(error),
@@ -170,8 +174,13 @@ impl<S: Sink> TopicReader<S> {
         gives_up
     }
 
-    /// Reads a response. Returns true if the metadata is stale.
-    async fn read(&mut self, response: &FetchResponse, isolation: Isolation) -> Outcome<bool> {
+    /// Reads a response. Returns true if the metadata is stale. A read with an end gives up after `timeout` of storage errors.
+    async fn read(
+        &mut self,
+        response: &FetchResponse,
+        isolation: Isolation,
+        timeout: Duration,
+    ) -> Outcome<bool> {
         check("fetch", response.error_code, None)?;
         let mut is_stale = false;
         for partition in response.responses.iter().flat_map(|topic| &topic.partitions) {
@@ -190,14 +199,29 @@ impl<S: Sink> TopicReader<S> {
                     Err(Error::from_code(format_args!("fetch from {}-{index}", self.name), code.code(), None))
                 }
             };
+
+            let unreadable_for = self.note_storage_error(index, code);
             match read {
                 Ok(()) => {}
                 Err(error) if self.gives_up(index, &error) => {}
+                // Corrupt records have this code too, and without another replica no retry gets past them.
+                Err(error) if self.ends.is_some() && unreadable_for > timeout => {
+                    return Err(error.help("find the cause: ketcd cluster health"));
+                }
                 Err(_) if code.retriable() => is_stale = true,
                 Err(error) => return Err(error),
             }
         }
         Ok(is_stale)
+    }
+
+    /// Returns for how long the partition has had storage errors, after a fetch with this `code`.
+    fn note_storage_error(&mut self, partition: i32, code: ErrorCode) -> Duration {
+        if code != ErrorCode::KafkaStorageError {
+            self.unreadable_since.remove(&partition);
+            return Duration::ZERO;
+        }
+        self.unreadable_since.entry(partition).or_insert_with(Instant::now).elapsed()
     }
 
     async fn read_partition(

@@ -24,7 +24,7 @@ use crate::log::{Log, ReadOptions};
 use crate::metadata::image::BrokerImage;
 use crate::metadata::{ConnectionOptions, Metadata, MetadataOptions};
 use crate::protocol::error::ErrorCode;
-use crate::replication::fetch_waiter::TopicKey;
+use crate::replication::fetch_waiter::{PartitionKey, TopicKey};
 use crate::replication::tests::world::{World, rules, topic};
 use crate::replication::{Applied, OfflineReason, Partition, Stage};
 use crate::types::mutation::{Mutation, guarded};

@@ -14,11 +14,11 @@ use foldhash::HashMap;
 use uuid::Uuid;
 
 use super::dispatch::endpoint::{RawApi, RequestContext, Versions, malformed};
+use super::dispatch::leader_hints::node_endpoints;
 use super::dispatch::outcome::timeout;
 use super::dispatch::quotas;
 use super::dispatch::reply::{CloseReason, Concurrency, Reply, Response};
 use super::dispatch::wire::{leader_epoch, text};
-use super::dispatch::leader_hints::node_endpoints;
 use crate::broker::auth::permissions::Permissions;
 use crate::broker::fetch::session::{FetchPartition, SessionContext, SessionRequest};
 use crate::broker::fetch::{self, Content, FetchError, FetchParams, Fetched, Records};
@@ -66,7 +66,9 @@ impl RawApi for FetchRequest {
         });
         let (permissions, mut session) = match entered {
             Ok(entered) => entered,
-            Err(error) => return Ok(Reply::Ready(Ok(encode(&context, &FetchBody { error, ..FetchBody::default() })))),
+            Err(error) => {
+                return Ok(Reply::Ready(Ok(encode(&context, &FetchBody { error, ..FetchBody::default() }))));
+            }
         };
 
         let may_redirect = params.may_read_follower
@@ -113,7 +115,11 @@ fn authorize(context: &RequestContext, params: &FetchParams<'_>) -> Result<Optio
 }
 
 #[inline]
-fn enter_session(context: &RequestContext, request: &FetchRequest, params: &FetchParams<'_>) -> Result<SessionContext, ErrorCode> {
+fn enter_session(
+    context: &RequestContext,
+    request: &FetchRequest,
+    params: &FetchParams<'_>,
+) -> Result<SessionContext, ErrorCode> {
     let uses_ids = context.version >= FIRST_VERSION_WITH_TOPIC_IDS;
     let (partitions, forgotten) = requested_partitions(request, uses_ids);
     let session = SessionRequest {
@@ -178,7 +184,10 @@ fn fetch_params(context: &RequestContext, request: &FetchRequest, size_bytes: us
         min_bytes: usize::try_from(request.min_bytes).unwrap_or(0),
         max_bytes: usize::try_from(request.max_bytes).unwrap_or(0).min(limit),
         read_committed: request.isolation_level == READ_COMMITTED,
-        follower: is_follower.then_some(ReplicaEntry { id: BrokerId(replica.replica_id), epoch: BrokerEpoch(replica.replica_epoch) }),
+        follower: is_follower.then_some(ReplicaEntry {
+            id: BrokerId(replica.replica_id),
+            epoch: BrokerEpoch(replica.replica_epoch),
+        }),
         may_read_follower: !is_follower && context.version >= FIRST_VERSION_WITH_RACKS,
         near: None,
         permissions: None,

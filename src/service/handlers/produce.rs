@@ -32,8 +32,8 @@ use crate::coordinator::transaction::state::TransactionalId;
 use crate::log::{AppendError, AppendInfo, AppendOptions, RefusedRecord};
 use crate::protocol::error::ErrorCode;
 use crate::protocol::messages::produce::{
-    BatchRecordError, CurrentLeader, PRODUCE_KEY, PartitionResponse, ProduceRequest,
-    ProduceResponse, ProducedTopic, TopicResponse,
+    BatchRecordError, CurrentLeader, PRODUCE_KEY, PartitionResponse, ProduceRequest, ProduceResponse,
+    ProducedTopic, TopicResponse,
 };
 use crate::protocol::records::batch::{BatchHeader, ProducedBatch};
 use crate::replication::{Acks, Appended, Partition, PartitionError};
@@ -146,7 +146,10 @@ fn authorize_topic(topic: &ProducedTopic, permissions: Option<&Permissions>) -> 
         None => permissions.topic(Operation::Write, &topic.name),
     };
     if !is_allowed {
-        return Err(ApiError::new(ErrorCode::TopicAuthorizationFailed, "the client may not write to this topic"));
+        return Err(ApiError::new(
+            ErrorCode::TopicAuthorizationFailed,
+            "the client may not write to this topic",
+        ));
     }
     Ok(())
 }
@@ -185,10 +188,13 @@ impl Appender<'_> {
 
             let outcome = match (denial, &topic) {
                 (Some(denial), _) => MaybeFuture::Ready(Err(error_response(denial))),
-                (None, Err(error)) => MaybeFuture::Ready(Err(self.response_without_topic(destination, error))),
+                (None, Err(error)) => {
+                    MaybeFuture::Ready(Err(self.response_without_topic(destination, error)))
+                }
                 (None, Ok(topic)) => {
                     let options = AppendOptions {
-                        begins_at: sequenced.and_then(|batch| refused_batches.comes_before(destination, &batch)),
+                        begins_at: sequenced
+                            .and_then(|batch| refused_batches.comes_before(destination, &batch)),
                         is_caller_busy: self.budget.is_used_up(Clock::cpu_time_of_thread),
                         ..AppendOptions::default()
                     };
@@ -214,10 +220,14 @@ impl Appender<'_> {
         let hosted = &self.context.broker.cx.partitions;
         let topic = if self.uses_topic_ids() {
             let topic = TopicId::new(produced.id).and_then(|id| hosted.topic_by_id(id));
-            topic.ok_or_else(|| ApiError::new(ErrorCode::UnknownTopicId, "this broker has no topic with that id"))?
+            topic.ok_or_else(|| {
+                ApiError::new(ErrorCode::UnknownTopicId, "this broker has no topic with that id")
+            })?
         } else {
             let topic = hosted.topic(&produced.name);
-            topic.ok_or_else(|| ApiError::new(ErrorCode::UnknownTopicOrPartition, "this broker does not have the topic"))?
+            topic.ok_or_else(|| {
+                ApiError::new(ErrorCode::UnknownTopicOrPartition, "this broker does not have the topic")
+            })?
         };
 
         // As in `ReplicaManager.appendRecords`, only the admin client may write to the topics of coordinators.
@@ -229,7 +239,11 @@ impl Appender<'_> {
     }
 
     /// If other brokers host the partition, the response names its leader instead of `error`.
-    fn response_without_topic(&self, destination: Destination<'_>, error: &ApiError) -> Box<PartitionResponse> {
+    fn response_without_topic(
+        &self,
+        destination: Destination<'_>,
+        error: &ApiError,
+    ) -> Box<PartitionResponse> {
         if error.code != ErrorCode::InvalidTopicException
             && let Some(not_leader) = self.not_leader_error(destination)
         {
@@ -380,8 +394,17 @@ impl TopicAppend {
 
 /// The client's quotas make it wait for `pause` before its next request.
 #[inline]
-fn finish_request(context: &RequestContext, acks: i16, topics: TopicAppends, pause: Duration) -> Result<Response, CloseReason> {
-    if acks == ACKS_NONE { finish_without_response(topics, pause) } else { Ok(respond(context, topics, pause)) }
+fn finish_request(
+    context: &RequestContext,
+    acks: i16,
+    topics: TopicAppends,
+    pause: Duration,
+) -> Result<Response, CloseReason> {
+    if acks == ACKS_NONE {
+        finish_without_response(topics, pause)
+    } else {
+        Ok(respond(context, topics, pause))
+    }
 }
 
 /// acks=0 has no response: closing the connection is the only way to report a failed append.
@@ -447,7 +470,11 @@ fn success_response(index: i32, info: &AppendInfo) -> PartitionResponse {
 }
 
 fn error_response(error: &ApiError) -> Box<PartitionResponse> {
-    Box::new(PartitionResponse { error: error.code, error_message: error.text(), ..PartitionResponse::default() })
+    Box::new(PartitionResponse {
+        error: error.code,
+        error_message: error.text(),
+        ..PartitionResponse::default()
+    })
 }
 
 /// As [`error_response`], with what the client should know: the leader that it should use (KIP-951), or the records that the log refused.

@@ -11,14 +11,14 @@ use kafka_protocol::protocol::Request;
 
 use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{AsyncApi, RawApi, RequestContext, Versions, count_errors, decode, handled};
+use super::dispatch::leader_hints::node_endpoints;
 use super::dispatch::quotas;
 use super::dispatch::reply::{CloseReason, Reply, Response};
 use super::dispatch::wire_groups::check_share_groups;
 use super::fetch::max_wait;
-use super::dispatch::leader_hints::node_endpoints;
 use crate::broker::errors::ApiError;
-use crate::broker::share::sessions::SessionId;
 use crate::broker::share::request::{Limits, PartitionResponses, ShareRequest};
+use crate::broker::share::sessions::SessionId;
 use crate::protocol::error::ErrorCode;
 use crate::protocol::messages::fetch_response::NodeEndpoint;
 use crate::protocol::messages::share_fetch::{
@@ -100,7 +100,9 @@ async fn share(
     let checked = ShareRequest { id, request, limits, permissions: permissions.as_ref(), connection };
     let responses = context.broker.share_groups.share(checked).await;
     let api = if limits.is_some() { "ShareFetch" } else { "ShareAcknowledge" };
-    if let Some(permissions) = &permissions { context.log_denied(api, permissions); }
+    if let Some(permissions) = &permissions {
+        context.log_denied(api, permissions);
+    }
     Ok(responses?)
 }
 

@@ -139,8 +139,8 @@ async fn look_up(broker: &Broker, group: &Name, initialized: &Partitions, topics
     let ranges = broker.coordinators.ranges(&partitions).await;
     for (((partition, place), summary), (topic, _)) in places.into_iter().zip(summaries).zip(questions) {
         place.offset = summary.start_offset;
-place.leader_epoch = summary.leader_epoch;
-place.error = summary.error;
+        place.leader_epoch = summary.leader_epoch;
+        place.error = summary.error;
         if summary.start_offset != NO_START
             && let Some(range) = ranges.get(&partition)
         {

@@ -40,8 +40,8 @@ impl TopicKey {
 /// A partition as the fetch names it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct PartitionKey {
-pub topic: TopicKey,
-pub index: i32,
+    pub topic: TopicKey,
+    pub index: i32,
 }
 
 /// Which records a fetch may read.
@@ -123,7 +123,7 @@ impl FetchWaiter {
     }
 
     /// `bytes` more are readable: wakes the task if these are enough.
-fn count_readable(&self, bytes: i64) {
+    fn count_readable(&self, bytes: i64) {
         if self.lacking_bytes.fetch_sub(bytes, Ordering::AcqRel) <= bytes {
             self.wake.notify_one();
         }
@@ -169,9 +169,9 @@ pub struct FetchWaiters(Mutex<Vec<Registration>>);
 
 #[derive(Debug)]
 struct Registration {
-watch: Weak<FetchWaiter>,
-/// The name that this fetch has for the partition.
-partition: PartitionKey,
+    watch: Weak<FetchWaiter>,
+    /// The name that this fetch has for the partition.
+    partition: PartitionKey,
 }
 
 impl FetchWaiters {
@@ -179,21 +179,21 @@ impl FetchWaiters {
     /// fetches that watch the partition.
     pub fn add(&self, watch: &Arc<FetchWaiter>, partition: &PartitionKey) {
         let mut watches = self.0.lock();
-if watches.iter().any(|other| Weak::as_ptr(&other.watch) == Arc::as_ptr(watch)) {
-return;
-}
+        if watches.iter().any(|other| Weak::as_ptr(&other.watch) == Arc::as_ptr(watch)) {
+            return;
+        }
 
-watches.retain(|other| other.watch.strong_count() > 0);
-if watches.is_empty() {
-watches.shrink_to(4);
-}
-watches.push(Registration { watch: Arc::downgrade(watch), partition: partition.clone() });
-}
+        watches.retain(|other| other.watch.strong_count() > 0);
+        if watches.is_empty() {
+            watches.shrink_to(4);
+        }
+        watches.push(Registration { watch: Arc::downgrade(watch), partition: partition.clone() });
+    }
 
-/// Marks this partition as changed for the fetches that `concerns` returns true for, and tells them with `tell`.
-fn changed(&self, concerns: impl Fn(Readable) -> bool, tell: impl Fn(&FetchWaiter)) {
-for Registration { watch, partition } in self.0.lock().iter() {
-if let Some(watch) = watch.upgrade().filter(|watch| concerns(watch.readable)) {
+    /// Marks this partition as changed for the fetches that `concerns` returns true for, and tells them with `tell`.
+    fn changed(&self, concerns: impl Fn(Readable) -> bool, tell: impl Fn(&FetchWaiter)) {
+        for Registration { watch, partition } in self.0.lock().iter() {
+            if let Some(watch) = watch.upgrade().filter(|watch| concerns(watch.readable)) {
                 watch.mark(partition);
                 tell(&watch);
             }
@@ -202,7 +202,7 @@ if let Some(watch) = watch.upgrade().filter(|watch| concerns(watch.readable)) {
 
     /// `bytes` more are readable for the fetches of this kind.
     pub fn grew(&self, readable: Readable, bytes: i64) {
-self.changed(|of| of == readable, |watch| watch.count_readable(bytes));
+        self.changed(|of| of == readable, |watch| watch.count_readable(bytes));
     }
 
     /// The high watermark changed. Followers see it at their next fetch, or immediately with `wake`.

@@ -100,8 +100,8 @@ pub fn elect(at: PartitionRef<'_>, rules: ElectionRules, logs: &ComparedLogs) ->
         let replicas = replicas_by_logs(state, &logs, leader.id);
         if replicas != state.replicas {
             value.replicas = replicas;
-value.adding = Vec::new();
-value.removing = Vec::new();
+            value.adding = Vec::new();
+            value.removing = Vec::new();
             value.displaced = None;
         }
         value.leader = Some(leader);

@@ -46,7 +46,7 @@ impl StopOrder {
         let now = others(self.me, image);
         if now != self.seen {
             self.seen = now;
-self.seen_since = waited;
+            self.seen_since = waited;
         }
         if self.were_all_asked(image) && waited >= self.seen_since + BACK_WITHIN {
             return Step::StopNow;

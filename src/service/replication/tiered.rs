@@ -35,7 +35,7 @@ pub fn note_recovery(
             value.why = format!("leader {}: has lost records, and waits for the bucket", me.id);
         } else {
             value.leader = Some(me);
-value.isr = vec![me];
+            value.isr = vec![me];
             value.why = format!("leader {}: its log continues the records in the bucket", me.id);
         }
     })

@@ -143,7 +143,8 @@ impl Acceptor {
             Err(too_many) => {
                 events::closed(CloseLabel::TooMany);
                 let hint = "close connections, or raise the limit";
-                CloseEvent::logged(CloseLabel::TooMany, too_many.to_string(), hint).log(&self.shared, &about);
+                CloseEvent::logged(CloseLabel::TooMany, too_many.to_string(), hint)
+                    .log(&self.shared, &connection);
                 return;
             }
         };
@@ -157,19 +158,19 @@ impl Acceptor {
             let Ok(stream) = prepare(stream) else { return };
             open.because = CloseLabel::Shutdown;
             let secured =
-                stop.run_until_cancelled(identify::secure(stream, &identification, &about.login)).await;
+                stop.run_until_cancelled(identify::secure(stream, &identification, &connection.login)).await;
             let ending = match secured {
                 None => return,
                 Some(Err(ending)) => ending,
                 Some(Ok(stream)) => {
                     let receiving = open.receiving.clone();
                     let task =
-                        ConnectionTask::new(shared.clone(), stream, about.clone(), receiving, placement);
+                        ConnectionTask::new(shared.clone(), stream, connection.clone(), receiving, placement);
                     Box::new(task).run().await
                 }
             };
             open.because = ending.because;
-            ending.log(&shared, &about);
+            ending.log(&shared, &connection);
         });
     }
 }

@@ -64,9 +64,9 @@ impl CloseEvent {
     }
 
     /// Logs the event, unless it is silent or the peer has just caused one with the same hint.
-    pub(super) fn log(&self, shared: &ServerState, about: &Connection) {
-        let listener = &about.listener;
-        let peer = about.peer;
+    pub(super) fn log(&self, shared: &ServerState, connection: &Connection) {
+        let listener = &connection.listener;
+        let peer = connection.peer;
         let Some(what) = &self.what else {
             debug!(%listener, %peer, reason = self.because.name(), "connection closed");
             return;

@@ -98,10 +98,10 @@ impl Outgoing {
             let evicted = next.iter().zip(&self.chunks).filter(|(slice, _)| !pages::are_resident(slice));
             let evicted: Vec<Bytes> =
                 evicted.map(|(slice, chunk)| chunk.bytes.slice(..slice.len())).collect();
-if !evicted.is_empty() {
-let load = move || evicted.iter().try_for_each(|bytes| pages::populate(bytes));
-self.loading = Some(task::spawn_blocking(load));
-}
+            if !evicted.is_empty() {
+                let load = move || evicted.iter().try_for_each(|bytes| pages::populate(bytes));
+                self.loading = Some(task::spawn_blocking(load));
+            }
         }
 
         let Some(loading) = &mut self.loading else { return Poll::Ready(Ok(())) };

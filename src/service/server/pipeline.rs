@@ -120,7 +120,7 @@ impl Pipeline {
 
     /// Adds the next request, with its response.
     pub(super) fn push_ready(&mut self, api_key: i16, received_at: Duration, mut response: Response) {
-self.note_ready(api_key, &mut response);
+        self.note_ready(api_key, &mut response);
         let concurrency = Concurrency::Exclusive;
         self.slots.push_back(InFlightRequest { api_key, concurrency, received_at, response: Some(response) });
     }
@@ -146,54 +146,54 @@ self.note_ready(api_key, &mut response);
         let mut frame_bytes_done = 0;
         while let Some(done) = self.pending.take_ready(cx)? {
             frame_bytes_done += done.frame_bytes;
-self.fill_slot(done.number, done.response);
+            self.fill_slot(done.number, done.response);
         }
         Ok(frame_bytes_done)
     }
 
-/// Counts a response that waits in its slot, and takes over what it asks of the connection.
-#[inline]
-fn note_ready(&mut self, api_key: i16, response: &mut Response) {
-self.closing = response.then_close.take().or(self.closing.take());
-self.pause = self.pause.max(response.pause);
-self.waiting_bytes += response.size_bytes();
-self.waiting_memory_bytes += memory_bytes(api_key, response);
-}
+    /// Counts a response that waits in its slot, and takes over what it asks of the connection.
+    #[inline]
+    fn note_ready(&mut self, api_key: i16, response: &mut Response) {
+        self.closing = response.then_close.take().or(self.closing.take());
+        self.pause = self.pause.max(response.pause);
+        self.waiting_bytes += response.size_bytes();
+        self.waiting_memory_bytes += memory_bytes(api_key, response);
+    }
 
-fn fill_slot(&mut self, number: u64, response: Result<Response, CloseReason>) {
-// Without a slot, an earlier request has ended the connection.
-let index = number.checked_sub(self.first_number).and_then(|index| usize::try_from(index).ok());
-let Some(index) = index else { return };
-let Some(&InFlightRequest { api_key, concurrency, .. }) = self.slots.get(index) else { return };
+    fn fill_slot(&mut self, number: u64, response: Result<Response, CloseReason>) {
+        // Without a slot, an earlier request has ended the connection.
+        let index = number.checked_sub(self.first_number).and_then(|index| usize::try_from(index).ok());
+        let Some(index) = index else { return };
+        let Some(&InFlightRequest { api_key, concurrency, .. }) = self.slots.get(index) else { return };
 
-match concurrency {
-Concurrency::Exclusive => self.exclusive = false,
-Concurrency::Append => self.appends -= 1,
-Concurrency::Read => {}
-}
+        match concurrency {
+            Concurrency::Exclusive => self.exclusive = false,
+            Concurrency::Append => self.appends -= 1,
+            Concurrency::Read => {}
+        }
 
-match response {
-Ok(mut response) => {
-self.note_ready(api_key, &mut response);
-if let Some(slot) = self.slots.get_mut(index) {
-slot.response = Some(response);
-}
-}
-Err(reason) => {
-self.drop_slots_from(index);
-self.closing = Some(reason);
-}
-}
-}
+        match response {
+            Ok(mut response) => {
+                self.note_ready(api_key, &mut response);
+                if let Some(slot) = self.slots.get_mut(index) {
+                    slot.response = Some(response);
+                }
+            }
+            Err(reason) => {
+                self.drop_slots_from(index);
+                self.closing = Some(reason);
+            }
+        }
+    }
 
-fn drop_slots_from(&mut self, index: usize) {
-for slot in self.slots.drain(index..) {
-if let Some(response) = slot.response {
-self.waiting_bytes -= response.size_bytes();
-self.waiting_memory_bytes -= memory_bytes(slot.api_key, &response);
-}
-}
-}
+    fn drop_slots_from(&mut self, index: usize) {
+        for slot in self.slots.drain(index..) {
+            if let Some(response) = slot.response {
+                self.waiting_bytes -= response.size_bytes();
+                self.waiting_memory_bytes -= memory_bytes(slot.api_key, &response);
+            }
+        }
+    }
 
     /// Queues the responses that are next in order, at most the bytes of one poll.
     fn queue_ready(&mut self, now: Duration) {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::keys;
 use crate::metadata::image::apply::{Change, KeyEvent};
 use crate::metadata::keys::{ClusterValue, Key, Record};
-use crate::metadata::txn::{Guard, GuardedTxn, Operation, TxnOutcome, Stored};
+use crate::metadata::txn::{Guard, GuardedTxn, Operation, Stored, TxnOutcome};
 
 /// Time to live of every lease, milliseconds.
 pub const TTL: u64 = 900;
@@ -34,7 +34,7 @@ pub enum Request {
 #[derive(Debug, Clone)]
 pub enum EtcdResponse {
     /// Result of a transaction.
-    TxnOutcome(TxnOutcome),
+    Outcome(TxnOutcome),
     /// The server refused it: nothing was changed.
     Refused,
     /// Not carried out: etcd's revision is lower than the one that the client has seen.
@@ -117,7 +117,7 @@ impl Etcd {
         });
         if !txn.guards.iter().all(|guard| self.holds(guard)) {
             let found = txn.reads.iter().filter_map(|key| self.state.keys.get(key).cloned()).collect();
-            return EtcdResponse::TxnOutcome(TxnOutcome::Rejected { revision: self.state.revision, found });
+            return EtcdResponse::Outcome(TxnOutcome::Rejected { revision: self.state.revision, found });
         }
         if dead_lease {
             return EtcdResponse::Refused;
@@ -146,7 +146,7 @@ impl Etcd {
         if self.history.len() > before {
             self.state.revision = revision;
         }
-        EtcdResponse::TxnOutcome(TxnOutcome::Applied { revision: self.state.revision })
+        EtcdResponse::Outcome(TxnOutcome::Applied { revision: self.state.revision })
     }
 
     fn holds(&self, guard: &Guard) -> bool {

@@ -163,7 +163,7 @@ pub fn world_of(seed: u64) -> World {
     let mut disks = Random::new(seed.rotate_left(32));
     if disks.chance(50) {
         world.disks.slow = disks.between(2, 40);
-world.disks.slow_max = disks.between(10, 400);
+        world.disks.slow_max = disks.between(10, 400);
     }
     if losses && disks.chance(20) {
         for _ in 0..disks.between(1, 3) {

@@ -46,10 +46,10 @@ impl Version {
     /// A new name in `folder`.
     pub fn name(self, folder: &str) -> String {
         let Self { restore_generation, origin, attempt } = self;
-let (major, minor) = match origin {
-Origin::Metadata { restored_revision, revision } => (restored_revision, revision),
-Origin::Leader { leader_epoch, broker_epoch } => (leader_epoch.get().into(), broker_epoch.get()),
-};
+        let (major, minor) = match origin {
+            Origin::Metadata { restored_revision, revision } => (restored_revision, revision),
+            Origin::Leader { leader_epoch, broker_epoch } => (leader_epoch.get().into(), broker_epoch.get()),
+        };
 
         let unique = random::below(1 << 32);
         format!("{folder}{restore_generation:010}-{major:019}-{minor:019}-{attempt:019}-{unique:08x}")

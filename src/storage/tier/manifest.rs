@@ -99,7 +99,8 @@ type RemoteSegmentRow = (Offset, Offset, Version, u64, usize, Millis, Millis);
 
 impl From<RemoteSegment> for RemoteSegmentRow {
     fn from(remote_segment: RemoteSegment) -> Self {
-        let RemoteSegment { start, end, version, size_bytes, meta_bytes, largest_timestamp, uploaded_ms } = remote_segment;
+        let RemoteSegment { start, end, version, size_bytes, meta_bytes, largest_timestamp, uploaded_ms } =
+            remote_segment;
         (start, end, version, size_bytes, meta_bytes, largest_timestamp, uploaded_ms)
     }
 }
@@ -168,11 +169,15 @@ pub struct Base {
 }
 
 impl From<Base> for (Offset, String) {
-    fn from(Base { end, name }: Base) -> Self { (end, name) }
+    fn from(Base { end, name }: Base) -> Self {
+        (end, name)
+    }
 }
 
 impl From<(Offset, String)> for Base {
-    fn from((end, name): (Offset, String)) -> Self { Self { end, name } }
+    fn from((end, name): (Offset, String)) -> Self {
+        Self { end, name }
+    }
 }
 
 /// What a partition has in the bucket.
@@ -216,7 +221,9 @@ impl Manifest {
 
     /// The remote segments that have `offset` or later ones.
     pub fn remote_segments_from(&self, offset: Offset) -> &[RemoteSegment] {
-        self.remote_segments.split_at(self.remote_segments.partition_point(|remote_segment| remote_segment.end <= offset)).1
+        self.remote_segments
+            .split_at(self.remote_segments.partition_point(|remote_segment| remote_segment.end <= offset))
+            .1
     }
 
     /// The offsets of a remote segment that are not deleted.
@@ -240,7 +247,9 @@ impl Manifest {
         if batch.next_offset() >= self.end.get() {
             return self.last_crc.is_some_and(|last| last != crc);
         }
-        self.remote_segments.iter().all(|remote_segment| remote_segment.largest_timestamp < batch.max_timestamp)
+        self.remote_segments
+            .iter()
+            .all(|remote_segment| remote_segment.largest_timestamp < batch.max_timestamp)
     }
 
     /// The leader epoch of a copied record.

@@ -87,7 +87,11 @@ struct Extent {
 
 impl Extent {
     const fn of_remote_segment(remote_segment: &RemoteSegment) -> Self {
-        Self { end: remote_segment.end, size_bytes: remote_segment.size_bytes, ages_from: remote_segment.ages_from() }
+        Self {
+            end: remote_segment.end,
+            size_bytes: remote_segment.size_bytes,
+            ages_from: remote_segment.ages_from(),
+        }
     }
 
     const fn of_segment(segment: &SegmentSummary) -> Self {
@@ -134,7 +138,8 @@ impl Planner<'_> {
         }
 
         let remote_segments = self.manifest.remote_segments_from(self.local.start);
-        let local_bytes = || remote_segments.iter().map(|it| it.size_bytes).sum::<u64>() + self.local.uncopied_bytes();
+        let local_bytes =
+            || remote_segments.iter().map(|it| it.size_bytes).sum::<u64>() + self.local.uncopied_bytes();
         let excess = self.config.local_retention_bytes.map_or(0, |most| local_bytes().saturating_sub(most));
         let mut copied_end = self.local.start.max(self.manifest.start);
         // This log may have records that a gap in the bucket lacks.
@@ -227,8 +232,13 @@ pub fn start(manifest: Option<&Manifest>, local_start: Offset) -> Option<Offset>
 
 /// The ranges of offsets after the manifest's start that neither it nor the log has.
 pub fn gaps(manifest: &Manifest, local_start: Offset) -> impl Iterator<Item = Range<Offset>> {
-    let ends = std::iter::once(manifest.start).chain(manifest.remote_segments.iter().map(|remote_segment| remote_segment.end));
-    let starts = manifest.remote_segments.iter().map(move |remote_segment| remote_segment.start.min(local_start)).chain([local_start]);
+    let ends = std::iter::once(manifest.start)
+        .chain(manifest.remote_segments.iter().map(|remote_segment| remote_segment.end));
+    let starts = manifest
+        .remote_segments
+        .iter()
+        .map(move |remote_segment| remote_segment.start.min(local_start))
+        .chain([local_start]);
     ends.zip(starts).map(|(end, start)| end..start).filter(|gap| !gap.is_empty())
 }
 

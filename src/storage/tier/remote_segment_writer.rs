@@ -74,7 +74,8 @@ impl RemoteSegmentWriter {
 
         self.remote_segment.end = block.end;
         self.remote_segment.size_bytes += block.size_bytes as u64;
-        self.remote_segment.largest_timestamp = self.remote_segment.largest_timestamp.max(block.largest_timestamp);
+        self.remote_segment.largest_timestamp =
+            self.remote_segment.largest_timestamp.max(block.largest_timestamp);
         self.meta.blocks.push(block);
         for chunk in chunks {
             self.upload.push(chunk.clone());

@@ -81,8 +81,14 @@ impl Tier {
     async fn download_snapshot(&self, at: Offset) -> TierResult<Option<Vec<u8>>> {
         let store = &self.storage.store;
         let manifest = newest_manifest(store, &self.prefix).await?.unwrap_or_default();
-        let Some(remote_segment) = manifest.remote_segments.iter().rfind(|remote_segment| remote_segment.end == at) else { return Ok(None) };
-        Ok(RemoteSegmentMeta::download(store, &remote_segment.meta_name(&self.prefix)).await?.producer_snapshot())
+        let Some(remote_segment) =
+            manifest.remote_segments.iter().rfind(|remote_segment| remote_segment.end == at)
+        else {
+            return Ok(None);
+        };
+        Ok(RemoteSegmentMeta::download(store, &remote_segment.meta_name(&self.prefix))
+            .await?
+            .producer_snapshot())
     }
 }
 

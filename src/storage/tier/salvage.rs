@@ -26,8 +26,8 @@ pub async fn give_up_missing(store: &Store, prefix: &str, who: &str, now: Millis
     let missing: Vec<RemoteSegment> = fence.missing().map(|(remote_segment, _)| *remote_segment).collect();
     for remote_segment in missing {
         let reason = RemovalReason::DeleteRecords { who: who.to_owned() };
-        let permit =
-            Permit::new(&prefix, &reason, &(remote_segment.start.get()..remote_segment.end.get())).map_err(ReadError::from)?;
+        let permit = Permit::new(&prefix, &reason, &(remote_segment.start.get()..remote_segment.end.get()))
+            .map_err(ReadError::from)?;
         replace(store, &mut fence, &permit, remote_segment, now).await?;
     }
     fence.commit(store).await

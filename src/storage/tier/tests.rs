@@ -28,7 +28,12 @@ fn manifest(starts: &[i64]) -> Manifest {
         ..RemoteSegment::default()
     };
     let remote_segments: Vec<_> = starts.iter().map(remote_segment).collect();
-    Manifest { start: remote_segments[0].start, end: remote_segments.last().unwrap().end, remote_segments, ..Manifest::default() }
+    Manifest {
+        start: remote_segments[0].start,
+        end: remote_segments.last().unwrap().end,
+        remote_segments,
+        ..Manifest::default()
+    }
 }
 
 /// A log from offset 0 to 40, whose last 100 bytes are not copied.
@@ -115,7 +120,10 @@ fn manifest_with_any_flipped_bit_or_missing_end_is_not_mistaken_for_another() {
 fn versions_are_ordered_as_numbers_and_foreign_names_have_none() {
     let version = |name| Version::of_manifest(name).unwrap();
     assert!(version("p/0.9.99.0-99") < version("p/0.10.1.0-0"));
-    assert_eq!(Version::of_remote_segment("p/00000000000000000007-0.9.1.0-3.log"), Some(version("p/0.9.1.0-3")));
+    assert_eq!(
+        Version::of_remote_segment("p/00000000000000000007-0.9.1.0-3.log"),
+        Some(version("p/0.9.1.0-3"))
+    );
     for name in ["p/.DS_Store", "p/0.9.1.0-3.bak", "p/7-0.9.1.0-3 (copy).log"] {
         assert_eq!((Version::of_manifest(name), Version::of_remote_segment(name)), (None, None), "{name}");
     }

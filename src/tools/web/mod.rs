@@ -93,7 +93,9 @@ impl WebState {
 async fn same_origin_only(request: Request, next: Next) -> Response {
     match request.headers().get("sec-fetch-site").map(HeaderValue::as_bytes) {
         None | Some(b"same-origin" | b"none") => next.run(request).await,
-        Some(_) => HttpFailure::new(StatusCode::FORBIDDEN, "the request comes from another site").into_response(),
+        Some(_) => {
+            HttpFailure::new(StatusCode::FORBIDDEN, "the request comes from another site").into_response()
+        }
     }
 }
 

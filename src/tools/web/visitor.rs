@@ -92,7 +92,10 @@ impl Visitor {
             ResourceType::Cluster => format!("see this: it needs the {operation} permission on the cluster"),
             _ => format!("{wanted} {name:?}"),
         };
-        Err(HttpFailure::new(StatusCode::FORBIDDEN, format!("the ACLs do not allow user {user:?} to {wanted}")))
+        Err(HttpFailure::new(
+            StatusCode::FORBIDDEN,
+            format!("the ACLs do not allow user {user:?} to {wanted}"),
+        ))
     }
 
     pub fn may_see_brokers(&self) -> Result<(), HttpFailure> {

@@ -19,7 +19,7 @@ impl Operator {
         self.until_all_describe(topic, ENABLE);
         if let Some(topic) = self.records.topics().get_mut(topic) {
             topic.is_tiered = true;
-topic.may_have_lost_tiering = false;
+            topic.may_have_lost_tiering = false;
         }
         self.records.write_to_all(topic).await;
     }

@@ -188,7 +188,8 @@ fn leader_names_the_follower_that_its_writes_wait_for_and_follower_names_the_lea
         create(&cluster, "followed", &[3, 2, 1], &[]).await;
         cluster.freeze(3);
         assert_eq!(write(&cluster, "led", "waits").await, None);
-        for text in ["led-0) have waited for more than 10 s for broker 3", "the connection to broker 3 fails"] {
+        for text in ["led-0) have waited for more than 10 s for broker 3", "the connection to broker 3 fails"]
+        {
             eventually(text, async || cluster.brokers[&1].admin("/readyz?verbose").1.contains(text)).await;
         }
         cluster.thaw(3);

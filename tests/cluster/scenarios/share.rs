@@ -128,7 +128,10 @@ fn state_that_an_unclean_election_has_lost_is_in_health_until_a_seek() {
         elect_uncleanly(&mut cluster, STATES).await;
         let is_named = || {
             let names_it = |broker: &Broker| {
-                broker.admin("/readyz?verbose").1.contains("the first is jobs-0 of group workers: stop")
+                broker
+                    .admin("/readyz?verbose")
+                    .1
+                    .contains("jobs-0 of group workers). Such a partition delivers nothing. Stop")
             };
             cluster.brokers.values().any(names_it)
         };
@@ -188,9 +191,8 @@ fn partitions_load_over_few_connections_and_those_without_a_coordinator_do_not_s
             assert_eq!(acquired(&response), [(offset..offset + 1, 1)]);
             assert_eq!(member.acknowledge(offset..offset + 1, ACCEPT).await, ErrorCode::None);
         }
-        let names_it = async || {
-            cluster.brokers[&1].admin("/readyz?verbose").1.contains("cannot be loaded or stored")
-        };
+        let names_it =
+            async || cluster.brokers[&1].admin("/readyz?verbose").1.contains("cannot be loaded or stored");
         eventually("health names the partition", names_it).await;
         cluster.restart(3).await;
         assert_eq!(member.wait().await, [(1..2, 1)], "the acknowledgement is stored late");

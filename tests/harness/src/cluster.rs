@@ -107,7 +107,7 @@ impl Cluster {
         let etcd = etcd::Options { hosts, production: options.production_etcd, ..etcd::Options::default() };
         let mut cluster = Self::without_brokers(Etcd::start_with(etcd).await?);
         cluster.network = options.network;
-cluster.session_ttl = options.session_ttl;
+        cluster.session_ttl = options.session_ttl;
         cluster.settings.push(format!("replica.lag.time.max.ms={}", options.replica_lag.as_millis()));
         cluster.settings.extend(options.settings);
         for id in 1..=options.brokers {

@@ -81,6 +81,26 @@ async fn bit_flip_loses_no_record_if_damaged_broker_starts_last() {
     nothing_is_lost_if_brokers_start_in_this_order([2, 3, 1]).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn consume_to_the_end_fails_at_corrupt_records_of_an_only_replica() {
+    let Some(mut brokers) = Brokers::start(&[]).await else { return };
+    brokers.create_topic(1, "t", &[&[1]], &[]).await;
+    let mut producer = Producer::new(&brokers.bootstrap(1), "t", 0, 500).await;
+    for _ in 0..RECORDS {
+        producer.send(1).await;
+    }
+    assert!(brokers.at(1).stop().success());
+    flip(&brokers, 1);
+    brokers.at(1).start();
+
+    let command = format!("topic consume t --from start -e --timeout 2s -b {}", brokers.bootstrap(1));
+    eventually("the command ends with the cause", async || {
+        let (code, text) = ketcd(&command.split(' ').collect::<Vec<_>>());
+        (code != 0 && text.contains("find the cause: ketcd cluster health")).then_some(()).ok_or(text)
+    })
+    .await;
+}
+
 /// The committed offsets of groups show how long the log was, whichever broker coordinates the groups.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_replica_with_new_disk_does_not_reuse_committed_offsets() {
@@ -104,7 +124,7 @@ async fn only_replica_with_new_disk_does_not_reuse_committed_offsets() {
     eventually("health reports both partitions", async || {
         let (code, text) = ketcd(&["cluster", "health", "-b", &bootstrap]);
         let lost = "committed records of 1 partition (t-0 from offset 0";
-        (code != 0 && text.contains(lost) && text.contains("the first is never-written-0"))
+        (code != 0 && text.contains(lost) && text.contains("1 partition (never-written-0) was gone"))
             .then_some(())
             .ok_or(text)
     })

@@ -112,6 +112,18 @@ async fn replicas_of_a_broker_that_is_gone_are_replaced_where_there_is_room() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn drain_of_a_broker_that_has_just_died_names_a_partition_that_it_cannot_move() {
+    let Some(mut brokers) = Brokers::start(&[]).await else { return };
+    brokers.create_topic(1, "t", &[&[3]], &[]).await;
+    brokers.kill(3);
+    until_it_shows(&brokers, 1, "cluster health", &["without a leader"]).await;
+
+    let command = format!("cluster drain 3 --replicas --wait 1s -b {}", brokers.bootstrap(1));
+    let (_, said) = ketcd(&command.split(' ').collect::<Vec<_>>());
+    assert!(said.contains("t-0 has no leader") && said.contains("broker 3 still has 1 replica"), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn health_names_the_commands_for_a_drained_broker() {
     let Some(mut brokers) = Brokers::start(&[]).await else { return };
     brokers.create_topic(1, "t", &[&[3, 1]], &[]).await;

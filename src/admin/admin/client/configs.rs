@@ -40,7 +40,9 @@ impl Cluster {
         let peer = match resource {
             // Apache Kafka changes a broker's configuration only through that broker. ketcd also changes that of a stopped one, which
             // may still be listed for some seconds.
-            Resource::Broker(id) if self.brokers().await?.contains(id) && self.broker(*id).await.is_ok() => self.broker(*id).await?,
+            Resource::Broker(id) if self.brokers().await?.contains(id) && self.broker(*id).await.is_ok() => {
+                self.broker(*id).await?
+            }
             _ => &mut self.first,
         };
         Ok(configs::alter(peer, resource, changes).await?)

@@ -101,7 +101,7 @@ impl Cluster {
     /// with the connection `first` of a user, who has these `permissions`.
     pub fn resume(&mut self, first: BrokerConn, permissions: Option<Permissions>) {
         self.first = first;
-self.permissions = permissions;
+        self.permissions = permissions;
         self.metadata = MetadataResponse::default();
         self.coordinators.clear();
         self.gaps = Gaps::default();

@@ -77,7 +77,8 @@ impl Usages {
 
     async fn add_sizes(&mut self, cluster: &mut Cluster, topics: &[MetadataResponseTopic]) -> Outcome {
         let is_few = (1..=NAMED_TOPICS_MAX).contains(&topics.len());
-let request = DescribeLogDirsRequest::default().with_topics(is_few.then(|| topics.iter().map(all_partitions).collect()));
+        let request = DescribeLogDirsRequest::default()
+            .with_topics(is_few.then(|| topics.iter().map(all_partitions).collect()));
         let requests = cluster.brokers().await?.into_iter().map(|broker| (broker, request.clone())).collect();
         for (broker, response) in cluster.poll_brokers(requests).await {
             let checked = response.and_then(|response| {
@@ -101,7 +102,9 @@ let request = DescribeLogDirsRequest::default().with_topics(is_few.then(|| topic
 
 fn all_partitions(topic: &MetadataResponseTopic) -> DescribableLogDirTopic {
     let partitions = topic.partitions.iter().map(|partition| partition.partition_index).collect();
-    DescribableLogDirTopic::default().with_topic(topic.name.clone().unwrap_or_default()).with_partitions(partitions)
+    DescribableLogDirTopic::default()
+        .with_topic(topic.name.clone().unwrap_or_default())
+        .with_partitions(partitions)
 }
 
 fn replicas_on(broker: i32, topic: &MetadataResponseTopic) -> impl Iterator<Item = (String, i32)> {

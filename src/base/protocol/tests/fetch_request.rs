@@ -74,7 +74,7 @@ fn as_of(mut request: FetchRequest, version: i16) -> FetchRequest {
     let has = |from: i16| version >= from;
     if !has(7) {
         request.session_id = 0;
-request.session_epoch = -1;
+        request.session_epoch = -1;
         request.forgotten_topics.clear();
     }
     if !has(11) {

@@ -75,7 +75,7 @@ impl Backup {
             self.entries.extend(written.entries);
             self.revisions.extend(written.revisions);
             self.revision = written.revision;
-self.taken_ms = written.taken_ms;
+            self.taken_ms = written.taken_ms;
         }
     }
 }

@@ -11,7 +11,7 @@ use super::{CurrentState, Decision};
 use crate::metadata::context::EtcdContext;
 use crate::metadata::error::MetadataError;
 use crate::metadata::keys::{Key, TopicValue};
-use crate::metadata::txn::{Guard, GuardedTxn, OPERATIONS_MAX, TxnOutcome, Stored};
+use crate::metadata::txn::{Guard, GuardedTxn, OPERATIONS_MAX, Stored, TxnOutcome};
 use crate::types::TopicId;
 
 /// The most topics in a transaction. A deletion has four operations.

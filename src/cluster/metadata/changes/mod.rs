@@ -28,7 +28,7 @@ use super::context::EtcdContext;
 use super::error::MetadataError;
 use super::image::{ClusterImage, ReplicaEntry};
 use super::keys::{Key, Keys, Record};
-use super::txn::{Guard, GuardedTxn, Operation, TxnOutcome, Stored};
+use super::txn::{Guard, GuardedTxn, Operation, Stored, TxnOutcome};
 use crate::types::{BrokerId, random};
 
 /// How long a change waits until this broker's image contains it, unless a response of etcd may take longer.

@@ -13,8 +13,8 @@ use crate::metadata::keys::{
     AssignmentEpochs, ConfigValue, Key, Record, TopicNameValue, TopicValue, UndeleteInfo,
 };
 use crate::metadata::restore::held;
-use crate::metadata::tiers;
 use crate::metadata::session::Session;
+use crate::metadata::tiers;
 use crate::metadata::txn::{Guard, GuardedTxn, builders};
 use crate::types::{BrokerId, LeaderEpoch, Millis, TopicId, TopicName};
 
@@ -113,7 +113,9 @@ impl Metadata {
             let now_ms = context.clock.latest_ms();
             let decide = move |topic, step, now: &CurrentState<TopicValue>| match step {
                 DeletionStep::Begin => delete(topic, None, now),
-                DeletionStep::BeginWithUndo(ms) => delete(topic, Some(now_ms..now_ms.saturating_add(ms)), now),
+                DeletionStep::BeginWithUndo(ms) => {
+                    delete(topic, Some(now_ms..now_ms.saturating_add(ms)), now)
+                }
                 DeletionStep::Kept => Ok(edit(topic, now, |value| note_kept(value, me))),
                 DeletionStep::EndUndo => Ok(end_undo(topic, now)),
                 DeletionStep::Removed => Ok(edit(topic, now, |value| value.remaining.retain(|id| *id != me))),
@@ -409,4 +411,3 @@ fn controller_guard(session: &Session, now: &CurrentState<TopicValue>) -> Result
     let (lease, epoch) = session.candidacy().ok_or(MetadataError::NotController)?;
     Ok(Guard::CreatedAt(now.bytes(&Key::Candidate(lease)), epoch.get()))
 }
-

@@ -21,7 +21,7 @@ use super::{channel, tls};
 use crate::metadata::error::MetadataError;
 use crate::metadata::keys::{Keys, prefix_end};
 use crate::metadata::options::ConnectionOptions;
-use crate::metadata::txn::{GuardedTxn, TxnOutcome, Stored};
+use crate::metadata::txn::{GuardedTxn, Stored, TxnOutcome};
 use crate::net;
 
 /// Largest response accepted from etcd. Pages are much smaller, but one of our own Txns or a watch response under load

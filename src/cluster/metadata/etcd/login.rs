@@ -127,7 +127,9 @@ impl Login {
             let in_a_row = last_failure.take().map_or(1, |failure| failure.in_a_row.saturating_add(1));
             match result.clone() {
                 Ok(identity) => *login.identity.lock() = Some(identity),
-                Err(error) => *last_failure = Some(LoginFailure { error, password, at: Instant::now(), in_a_row }),
+                Err(error) => {
+                    *last_failure = Some(LoginFailure { error, password, at: Instant::now(), in_a_row })
+                }
             }
             result
         };

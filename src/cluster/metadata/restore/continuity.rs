@@ -73,22 +73,22 @@ pub fn is_in_doubt(known: &ClusterImage, next: &ClusterImage) -> bool {
 }
 
 fn objection(known: &ClusterImage, fresh: &ClusterImage, evidence: &Evidence) -> Option<MetadataError> {
-if let Some(error) = contradiction(known, fresh, evidence.snapshot_end) {
-return Some(error);
-}
-if let Some(error) = deleted_keys::half_of_topic(known, fresh) {
-return Some(error);
-}
+    if let Some(error) = contradiction(known, fresh, evidence.snapshot_end) {
+        return Some(error);
+    }
+    if let Some(error) = deleted_keys::half_of_topic(known, fresh) {
+        return Some(error);
+    }
 
-match evidence.last_write {
-InHistory::Found => None,
-// For a snapshot, the comparison has shown that the missing writes do not matter.
-InHistory::Missing { revision } if evidence.snapshot_end.is_none() => {
-let lost = format!("lacks the change of revision {revision}, which this node has seen");
-Some(MetadataError::ChangeRolledBack { lost })
-}
-InHistory::Missing { .. } | InHistory::Unknown => evidence.refusal.clone(),
-}
+    match evidence.last_write {
+        InHistory::Found => None,
+        // For a snapshot, the comparison has shown that the missing writes do not matter.
+        InHistory::Missing { revision } if evidence.snapshot_end.is_none() => {
+            let lost = format!("lacks the change of revision {revision}, which this node has seen");
+            Some(MetadataError::ChangeRolledBack { lost })
+        }
+        InHistory::Missing { .. } | InHistory::Unknown => evidence.refusal.clone(),
+    }
 }
 
 #[cfg(test)]

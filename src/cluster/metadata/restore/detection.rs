@@ -60,8 +60,8 @@ impl Connector {
         change: impl FnOnce(&ClusterValue) -> Option<ClusterValue>,
     ) -> Result<bool, MetadataError> {
         let key = keys.bytes(&Key::Cluster);
-let (stored, _) = self.read(key.clone()).await?;
-let Some(stored) = stored else { return Ok(false) };
+        let (stored, _) = self.read(key.clone()).await?;
+        let Some(stored) = stored else { return Ok(false) };
         let record = stored.decode::<ClusterValue>()?;
         let Some(next) = change(&record.value) else { return Ok(false) };
 
@@ -84,7 +84,8 @@ let Some(stored) = stored else { return Ok(false) };
             for position in &mut positions {
                 let status = client.status().await?;
                 let index = i64::try_from(status.raft_applied_index()).unwrap_or(i64::MAX);
-                *position = RaftPosition { index, revision: status.header().map_or(0, ResponseHeader::revision) };
+                *position =
+                    RaftPosition { index, revision: status.header().map_or(0, ResponseHeader::revision) };
             }
             Ok(positions)
         });
@@ -124,9 +125,9 @@ impl RestoreSigns {
         }
 
         let lead = self.lead.map(|lead| lead.at_least);
-let known = cluster.raft_lead.map_or(i64::MIN, |known| known.saturating_add(LEAD_STEP));
-let has_grown = lead.is_some_and(|lead| lead > known);
-has_grown.then(|| ClusterValue { raft_lead: lead, ..cluster.clone() })
+        let known = cluster.raft_lead.map_or(i64::MIN, |known| known.saturating_add(LEAD_STEP));
+        let has_grown = lead.is_some_and(|lead| lead > known);
+        has_grown.then(|| ClusterValue { raft_lead: lead, ..cluster.clone() })
     }
 
     /// The next value of the record if an operator accepts that etcd lacks changes. `newest`: the newest restore generation that is known.
@@ -140,8 +141,8 @@ has_grown.then(|| ClusterValue { raft_lead: lead, ..cluster.clone() })
     fn mark(&self, cluster: &ClusterValue) -> ClusterValue {
         let raft_lead = self.lead.map(|lead| lead.at_least);
         let mut next = ClusterValue { restored_revision: self.revision, raft_lead, ..cluster.clone() };
-let continued_until = if self.was_restored(cluster) { self.snapshot_end } else { 0 };
-next.continues([cluster.position(continued_until)]);
+        let continued_until = if self.was_restored(cluster) { self.snapshot_end } else { 0 };
+        next.continues([cluster.position(continued_until)]);
         next
     }
 }

@@ -25,18 +25,18 @@ pub(in crate::metadata) fn hold(
         GuardedTxn::new(format!("safer value of {key}")).when(unchanged)
     };
 
-let replacements: BTreeMap<&Key, _> =
-lost.iter().filter_map(|one| Some((&one.key, replacement(known, fresh, one)?))).collect();
-let replaced = replacements.into_iter().map(|(key, replacement)| match replacement {
-Replacement::Value(value) => change(key).set(keys.bytes(key), Some(value)),
-Replacement::Deletion => change(key).set(keys.bytes(key), None),
-});
+    let replacements: BTreeMap<&Key, _> =
+        lost.iter().filter_map(|one| Some((&one.key, replacement(known, fresh, one)?))).collect();
+    let replaced = replacements.into_iter().map(|(key, replacement)| match replacement {
+        Replacement::Value(value) => change(key).set(keys.bytes(key), Some(value)),
+        Replacement::Deletion => change(key).set(keys.bytes(key), None),
+    });
 
-let held = held_values(known, fresh, lost, source).into_iter().map(|(key, value)| {
-let change = change(&key).set(keys.bytes(&key), value.encode(&key, &value.safer));
-change.put(keys.bytes(&Key::Held(Box::new(key))), Record::new(value).encode())
-});
-batches(replaced.chain(held))
+    let held = held_values(known, fresh, lost, source).into_iter().map(|(key, value)| {
+        let change = change(&key).set(keys.bytes(&key), value.encode(&key, &value.safer));
+        change.put(keys.bytes(&Key::Held(Box::new(key))), Record::new(value).encode())
+    });
+    batches(replaced.chain(held))
 }
 
 impl HeldValue {
@@ -47,32 +47,36 @@ impl HeldValue {
 }
 
 enum Replacement {
-Value(Vec<u8>),
-Deletion,
+    Value(Vec<u8>),
+    Deletion,
 }
 
 /// What replaces the restored value without a confirmation, because no operator could want that one.
 fn replacement(known: &ClusterImage, fresh: &ClusterImage, lost: &Difference) -> Option<Replacement> {
-match (&lost.key, &lost.harm) {
-// Brokers would delete the logs of this topic. Without its key, they keep them as strays.
-(Key::TopicById(id), Some(Risk::TopicVanishes)) => fresh.topics.contains_key(id).then_some(Replacement::Deletion),
-// The time of an earlier deletion may be over.
-(Key::TopicById(id), None) if known.undo(*id).is_some() && fresh.topics.get(id)?.deleting => {
-let mut value = TopicValue::clone(known.topic_values.get(id)?);
-if let Some(undo) = &mut value.undo {
-// Their broker epochs may be revisions of another etcd.
-undo.isrs.clear();
-}
-Some(Replacement::Value(Record::new(value).encode()))
-}
-// Elections must wait for the logs of a broker that is newer than the backup.
-(Key::BrokerMeta(id), _) => Some(Replacement::Value(Record::new(known.broker_meta.get(id)?.clone()).encode())),
-(key, _) if key.is_never_rolled_back() => {
-let value = known.setting(key).and_then(|setting| setting.encode(key));
-Some(value.map_or(Replacement::Deletion, Replacement::Value))
-}
-_ => None,
-}
+    match (&lost.key, &lost.harm) {
+        // Brokers would delete the logs of this topic. Without its key, they keep them as strays.
+        (Key::TopicById(id), Some(Risk::TopicVanishes)) => {
+            fresh.topics.contains_key(id).then_some(Replacement::Deletion)
+        }
+        // The time of an earlier deletion may be over.
+        (Key::TopicById(id), None) if known.undo(*id).is_some() && fresh.topics.get(id)?.deleting => {
+            let mut value = TopicValue::clone(known.topic_values.get(id)?);
+            if let Some(undo) = &mut value.undo {
+                // Their broker epochs may be revisions of another etcd.
+                undo.isrs.clear();
+            }
+            Some(Replacement::Value(Record::new(value).encode()))
+        }
+        // Elections must wait for the logs of a broker that is newer than the backup.
+        (Key::BrokerMeta(id), _) => {
+            Some(Replacement::Value(Record::new(known.broker_meta.get(id)?.clone()).encode()))
+        }
+        (key, _) if key.is_never_rolled_back() => {
+            let value = known.setting(key).and_then(|setting| setting.encode(key));
+            Some(value.map_or(Replacement::Deletion, Replacement::Value))
+        }
+        _ => None,
+    }
 }
 
 /// The restored values that wait for an operator, each with the safer one.

@@ -64,10 +64,11 @@ impl Fork {
         let mut differences = difference::between(known, fresh, defaults);
         differences.retain(|one| self.common < known.revision && is_lost(&one.cause));
         // The settings of a topic that the broker lacks are unknown. They are not the defaults, which may delete more.
-differences.retain(|one| {
-let is_setting_of_unknown_topic = matches!((&one.key, &one.cause), (Key::Config(_), Key::TopicById(id)) if known.is_gone(*id));
-!is_setting_of_unknown_topic
-});
+        differences.retain(|one| {
+            let is_setting_of_unknown_topic =
+                matches!((&one.key, &one.cause), (Key::Config(_), Key::TopicById(id)) if known.is_gone(*id));
+            !is_setting_of_unknown_topic
+        });
         differences
     }
 }

@@ -41,8 +41,8 @@ impl Connector {
     }
 
     async fn announce_refusal(&self, keys: &Keys, seen_generation: u32) -> Result<(), MetadataError> {
-let (stored, _) = self.read(keys.bytes(&Key::Cluster)).await?;
-let Some(stored) = stored else { return Ok(()) };
+        let (stored, _) = self.read(keys.bytes(&Key::Cluster)).await?;
+        let Some(stored) = stored else { return Ok(()) };
         let generation = stored.decode::<ClusterValue>()?.value.restore_generation;
         if generation > seen_generation {
             return Ok(());

@@ -19,7 +19,7 @@ use crate::metadata::restore::detection::{self, RestoreSigns};
 use crate::metadata::restore::history;
 use crate::metadata::state_file::{PersistedSession, StateFile};
 use crate::metadata::txn::builders::{self, ClusterKey};
-use crate::metadata::txn::{TxnOutcome, Stored};
+use crate::metadata::txn::{Stored, TxnOutcome};
 use crate::metadata::watch::load::load;
 use crate::types::ids::encode_uuid;
 use crate::types::mutation::{Mutation, mutated};

@@ -169,7 +169,7 @@ fn change_that_leaves_no_replica_to_spare_gets_a_warning() {
     let mut present = cluster(&(topic("one", "") + &topic("tight", "config: {min.insync.replicas: 2}")));
     present.topics.get_mut("tight").unwrap().replicas.insert(0, vec![1, 2]);
     present.defaults.replicas = Some(3);
-present.defaults.min_in_sync = Some(2);
+    present.defaults.min_in_sync = Some(2);
     let for_all = "kind: ClusterSettings\nspec: {config: {min.insync.replicas: 3}}";
     for (text, warns) in [
         (topic("new", "replicas: 2"), true),

@@ -120,7 +120,7 @@ impl<T> Page<T> {
             cursor.next =
                 if self.direction == Direction::Newer { window.end.min(cursor.limit) } else { window.start };
             cursor.passed = cursor.seen;
-cursor.newest = Millis::MIN;
+            cursor.newest = Millis::MIN;
         }
     }
 
@@ -130,8 +130,8 @@ cursor.newest = Millis::MIN;
         self.bytes = self.kept.values().map(|(_, bytes)| bytes).sum();
         if let Some(cursor) = self.cursors.get_mut(&partition) {
             cursor.next = cursor.first;
-cursor.limit = cursor.first;
-cursor.left_out = None;
+            cursor.limit = cursor.first;
+            cursor.left_out = None;
         }
     }
 

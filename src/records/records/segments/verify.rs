@@ -155,7 +155,7 @@ fn indexes(path: &Path, batches: &BTreeMap<u64, BatchHeader>, verdict: &mut Segm
     });
     times(&entries, batches, end, &mut problems);
     verdict.index_entries = offsets.len();
-verdict.time_index_entries = entries.len();
+    verdict.time_index_entries = entries.len();
     verdict.problems.extend(problems);
 }
 

@@ -116,10 +116,10 @@ fn with_any_names(name: &str, text: &str) -> Result<File> {
 fn reduce_file(name: &str, mut file: FileDescriptorProto) -> Result<FileDescriptorProto> {
     ensure!(file.dependency.len() <= IMPORTS_MAX, "a file has more than {IMPORTS_MAX} imports");
     file.name = Some(name.to_owned());
-file.options = None;
-file.source_code_info = None;
+    file.options = None;
+    file.source_code_info = None;
     file.service = Vec::new();
-file.extension = Vec::new();
+    file.extension = Vec::new();
     let scope = file.package().len();
     ensure!(scope <= NAME_BYTES_MAX, "a name is too long");
     reduce(&mut file.message_type, &mut file.enum_type, scope)?;
@@ -136,7 +136,7 @@ fn reduce(messages: &mut [DescriptorProto], enums: &mut [EnumDescriptorProto], s
         let scope = scope + 1 + message.name().len();
         ensure!(scope <= NAME_BYTES_MAX, "a name is too long");
         message.extension = Vec::new();
-message.extension_range = Vec::new();
+        message.extension_range = Vec::new();
         if let Some(options) = &mut message.options {
             let is_entry = options.map_entry() || options.uninterpreted_option.iter().any(marks_map_entry);
             // The crate panics at an entry without a key or a value.

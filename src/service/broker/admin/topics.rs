@@ -326,7 +326,8 @@ impl Admin {
             let name = image.topics.get(&id).map_or("", |topic| topic.name.as_str());
             self.finish_deletion(name, is_permanent, written, request).map(move |result| (id, result))
         });
-        let of_strays = strays.into_iter().map(|id| self.delete_strays(id, request).map(move |result| (id, result)));
+        let of_strays =
+            strays.into_iter().map(|id| self.delete_strays(id, request).map(move |result| (id, result)));
 
         let (of_topics, of_strays) = tokio::join!(join_all(of_topics), join_all(of_strays));
         results.extend(of_topics.into_iter().chain(of_strays));
@@ -334,7 +335,13 @@ impl Admin {
     }
 
     /// Adds a deletion that was `written` to the audit trail, and waits until this broker has applied it.
-    async fn finish_deletion(&self, topic: &str, is_permanent: bool, written: Result<i64, MetadataError>, request: &Deletions) -> Result<(), ApiError> {
+    async fn finish_deletion(
+        &self,
+        topic: &str,
+        is_permanent: bool,
+        written: Result<i64, MetadataError>,
+        request: &Deletions,
+    ) -> Result<(), ApiError> {
         let revision = written?;
         let what = format!("deleted topic {topic}");
         if is_permanent {

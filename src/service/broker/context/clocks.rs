@@ -111,7 +111,7 @@ mod tests {
         };
         assert_eq!(warning(&[]), None);
         assert_eq!(warning(&[60_000, 500]), None);
-        assert!(warning(&[60_000, 60_500]).unwrap().contains("60 s ahead of that of broker 2"));
-        assert!(warning(&[-60_000]).unwrap().contains("60 s behind"));
+        assert!(warning(&[60_000, 60_500]).unwrap().text.contains("60 s ahead of that of broker 2"));
+        assert!(warning(&[-60_000]).unwrap().text.contains("60 s behind"));
     }
 }

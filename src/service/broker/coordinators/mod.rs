@@ -68,7 +68,16 @@ impl Coordinators {
         let no_tasks: RunTask<ShareShard> = Box::new(|task| match task {});
         let share = ShareCoordinator::new((&groups.share).into(), (), image(), clock(), no_tasks);
 
-        Arc::new(Self { cx, peers, admin, group, transaction, share, creations: Mutex::default(), remote_ranges: RemoteRanges::default() })
+        Arc::new(Self {
+            cx,
+            peers,
+            admin,
+            group,
+            transaction,
+            share,
+            creations: Mutex::default(),
+            remote_ranges: RemoteRanges::default(),
+        })
     }
 
     /// Every coordinator of this broker.

@@ -120,8 +120,9 @@ pub(in crate::broker) async fn collect(
 
     let reports = by_broker.into_iter().map(|(id, partitions)| async move {
         let partitions = Vec::from_iter(partitions);
-let report = if id == cx.id() { report(cx, &partitions) } else { ask_for_logs(peers, id, &partitions).await };
-(id, report)
+        let report =
+            if id == cx.id() { report(cx, &partitions) } else { ask_for_logs(peers, id, &partitions).await };
+        (id, report)
     });
 
     let mut logs: BTreeMap<PartitionId, ComparedLogs> = BTreeMap::new();

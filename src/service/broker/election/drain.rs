@@ -264,7 +264,7 @@ fn hand_over_to_eligible(
 
 /// Returns the broker that takes a partition over from `me`, if `me` leads it under this broker epoch.
 fn successor(image: &ClusterImage, state: &PartitionImage, me: ReplicaEntry) -> Option<BrokerId> {
-if state.leader == Some(me) { election::successor(image, state, me.id) } else { None }
+    if state.leader == Some(me) { election::successor(image, state, me.id) } else { None }
 }
 
 /// Sends hand-overs and returns how many were written.

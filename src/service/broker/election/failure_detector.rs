@@ -96,8 +96,8 @@ pub async fn run(elections: Arc<Elections>, stop: CancellationToken) {
     let mut images = ImageUpdates::new(&elections.cx, stop);
     let mut watches: BTreeMap<Watched, AbortOnDropHandle<()>> = BTreeMap::new();
     while let Some(image) = images.next(None).await {
-// This notes the time at which brokers have left the image.
-drop(elections.absent_brokers());
+        // This notes the time at which brokers have left the image.
+        drop(elections.absent_brokers());
 
         let wanted = neighbours(&image, elections.cx.id(), elections.cx.inter_broker_listener());
         watches.retain(|watched, _| wanted.contains(watched));
@@ -244,9 +244,9 @@ impl Elections {
     /// Applies the newest image and returns the brokers that are dead or may be.
     fn absent_brokers(&self) -> AbsentBrokers {
         let mut absent = self.detector.absent.lock();
-let kept = LISTED_MAX.min(self.cx.broker_config().etcd.session_ttl);
-// The image is read under the lock, so that images are applied in order.
-absent.observe(&self.cx.image(), self.cx.clock.elapsed(), kept);
+        let kept = LISTED_MAX.min(self.cx.broker_config().etcd.session_ttl);
+        // The image is read under the lock, so that images are applied in order.
+        absent.observe(&self.cx.image(), self.cx.clock.elapsed(), kept);
         absent.clone()
     }
 

@@ -59,10 +59,10 @@ impl LeaderlessPartitions {
     pub fn observe(&mut self, image: &Arc<ClusterImage>, me: ReplicaEntry, now: Duration) {
         let seen = std::mem::replace(&mut self.seen, Arc::clone(image));
         for id in image.changed_topics(&seen) {
-let Some(topic) = image.topic_by_id(id) else {
-self.remove_topic(id);
-continue;
-};
+            let Some(topic) = image.topic_by_id(id) else {
+                self.remove_topic(id);
+                continue;
+            };
             let has_same_config = seen.has_same_config(image, &ConfigEntity::Topic(topic.name.clone()));
             let before = if has_same_config { seen.topics.get(&id) } else { None };
             self.examine(topic, before, me, now);
@@ -76,8 +76,8 @@ continue;
     }
 
     fn examine_next(&mut self, most: usize) {
-let Some((from, since)) = self.unexamined else { return };
-let Some(me) = self.me else { return };
+        let Some((from, since)) = self.unexamined else { return };
+        let Some(me) = self.me else { return };
 
         let image = Arc::clone(&self.seen);
         let (topics, next) = image.topics_from(from, most);
@@ -118,10 +118,13 @@ let Some(me) = self.me else { return };
         }
     }
 
-fn remove_topic(&mut self, topic: TopicId) {
-let partitions: Vec<_> = self.partitions.range((topic, 0)..=(topic, i32::MAX)).map(|(id, _)| *id).collect();
-for id in partitions { self.remove(id); }
-}
+    fn remove_topic(&mut self, topic: TopicId) {
+        let partitions: Vec<_> =
+            self.partitions.range((topic, 0)..=(topic, i32::MAX)).map(|(id, _)| *id).collect();
+        for id in partitions {
+            self.remove(id);
+        }
+    }
 
     fn remove(&mut self, id: PartitionId) {
         self.check_at(id, None);
@@ -148,36 +151,36 @@ for id in partitions { self.remove(id); }
         self.unexamined.map(|(_, since)| since).or(self.due.first().map(|(at, _)| *at))
     }
 
-/// Returns the ballots to send now, by the image that was observed last; a candidate of rank k waits for the k ahead of it.
-/// `can_serve`: whether the log of a partition is recovered and its directory works.
-pub fn ballots(
-&mut self,
-now: Duration,
-rules: impl Fn(&ClusterImage, &TopicImage) -> ElectionRules,
-can_serve: impl Fn(TopicId, i32) -> bool,
+    /// Returns the ballots to send now, by the image that was observed last; a candidate of rank k waits for the k ahead of it.
+    /// `can_serve`: whether the log of a partition is recovered and its directory works.
+    pub fn ballots(
+        &mut self,
+        now: Duration,
+        rules: impl Fn(&ClusterImage, &TopicImage) -> ElectionRules,
+        can_serve: impl Fn(TopicId, i32) -> bool,
     ) -> Vec<Ballot> {
         let mut ballots = Vec::new();
         while ballots.is_empty() && self.next_due().is_some_and(|at| at <= now) {
             let due = self.due.iter().take_while(|(at, _)| *at <= now).take(BALLOTS_MAX);
             for (at, id @ (topic, index)) in due.copied().collect::<Vec<_>>() {
-if !can_serve(topic, index) {
-self.check_at(id, Some(now + NOT_READY_RETRY));
-continue;
-}
-let Some((ballot, partition)) = self.ballot(id, &rules).zip(self.partitions.get(&id)) else {
-self.check_at(id, None);
-continue;
-};
+                if !can_serve(topic, index) {
+                    self.check_at(id, Some(now + NOT_READY_RETRY));
+                    continue;
+                }
+                let Some((ballot, partition)) = self.ballot(id, &rules).zip(self.partitions.get(&id)) else {
+                    self.check_at(id, None);
+                    continue;
+                };
 
-// The comparison is not with `now`: with thousands of partitions, the candidates ahead need more time than the delay.
-let due_at = partition.since + rank_delay(ballot.rank);
-if due_at > at {
-self.check_at(id, Some(due_at));
-} else {
-ballots.push(ballot);
-self.check_at(id, Some(now + OUTCOME_RETRY));
-}
-}
+                // The comparison is not with `now`: with thousands of partitions, the candidates ahead need more time than the delay.
+                let due_at = partition.since + rank_delay(ballot.rank);
+                if due_at > at {
+                    self.check_at(id, Some(due_at));
+                } else {
+                    ballots.push(ballot);
+                    self.check_at(id, Some(now + OUTCOME_RETRY));
+                }
+            }
 
             if ballots.is_empty() {
                 self.examine_next(usize::MAX);
@@ -196,7 +199,7 @@ self.check_at(id, Some(now + OUTCOME_RETRY));
     }
 
     /// Applies the outcome of a ballot. `chance`, from 0 to 1, is random: candidates that lost retry at different times.
-pub fn note_outcome(&mut self, ballot: &Ballot, outcome: &PartitionOutcome, now: Duration, chance: f64) {
+    pub fn note_outcome(&mut self, ballot: &Ballot, outcome: &PartitionOutcome, now: Duration, chance: f64) {
         let id = (ballot.change.topic, ballot.change.partition);
         let Some(partition) = self.partitions.get_mut(&id) else { return };
         let pause = match outcome {
@@ -424,7 +427,12 @@ mod tests {
             let mut campaign = Campaign::new();
             campaign.observe(&image(&[2], &topics), 0);
             let ballots = campaign.ballots(0);
-            campaign.leaderless.note_outcome(&ballots[0], &PartitionOutcome::Rejected, Duration::ZERO, chance);
+            campaign.leaderless.note_outcome(
+                &ballots[0],
+                &PartitionOutcome::Rejected,
+                Duration::ZERO,
+                chance,
+            );
             assert_eq!(campaign.next(), Some(expected));
         }
     }

@@ -23,13 +23,13 @@ use ketcd_base::{debug, info, warn};
 use tokio_util::sync::CancellationToken;
 
 use self::failure_detector::FailureDetector;
-use crate::metadata::image::ClusterImage;
 use self::leaderless::LeaderlessPartitions;
 use super::context::BrokerContext;
 use super::context::image_updates::ImageUpdates;
 use super::context::partitions::PartitionId;
 use super::peers::Peers;
 use crate::metadata::PartitionOutcome;
+use crate::metadata::image::ClusterImage;
 use crate::replication::election::{Ballot, ElectionReason};
 use crate::telemetry::events;
 use crate::telemetry::labels::ElectionLabel;
@@ -102,19 +102,19 @@ pub async fn run(elections: Arc<Elections>, stop: CancellationToken) {
     let mut images = ImageUpdates::new(&elections.cx, stop);
     let mut leaderless = LeaderlessPartitions::default();
     let mut pause = None;
-let mut campaign_guard = None;
-while let Some(image) = images.next(pause).await {
-leaderless.observe(&image, elections.cx.replica_entry(), elections.cx.clock.elapsed());
-if campaign_guard.is_none() {
-campaign_guard = elections.campaign.try_lock().ok();
-}
+    let mut campaign_guard = None;
+    while let Some(image) = images.next(pause).await {
+        leaderless.observe(&image, elections.cx.replica_entry(), elections.cx.clock.elapsed());
+        if campaign_guard.is_none() {
+            campaign_guard = elections.campaign.try_lock().ok();
+        }
 
-pause = campaign(&elections, &mut leaderless).await;
-let has_more_ballots = pause == Some(Duration::ZERO);
-if !has_more_ballots {
-campaign_guard = None;
-}
-}
+        pause = campaign(&elections, &mut leaderless).await;
+        let has_more_ballots = pause == Some(Duration::ZERO);
+        if !has_more_ballots {
+            campaign_guard = None;
+        }
+    }
 }
 
 /// Sends the ballots that are due. Returns the time until the next ones, if no new image arrives before.
@@ -139,25 +139,25 @@ async fn campaign(elections: &Elections, leaderless: &mut LeaderlessPartitions) 
             .to_compare
             .send_if_modified(|partitions| partitions.insert((change.topic, change.partition)));
     }
-if !ballots.is_empty() {
-let changes = ballots.iter().map(|ballot| ballot.change.clone()).collect();
-let outcomes = elections.cx.metadata.change_partitions(changes).await;
+    if !ballots.is_empty() {
+        let changes = ballots.iter().map(|ballot| ballot.change.clone()).collect();
+        let outcomes = elections.cx.metadata.change_partitions(changes).await;
 
-let answered_at = elections.cx.clock.elapsed();
-for (ballot, outcome) in ballots.iter().zip(&outcomes) {
-leaderless.note_outcome(ballot, outcome, answered_at, random_fraction());
-}
-report_outcomes(&elections.cx, &ballots, &outcomes, answered_at.saturating_sub(now));
-}
+        let answered_at = elections.cx.clock.elapsed();
+        for (ballot, outcome) in ballots.iter().zip(&outcomes) {
+            leaderless.note_outcome(ballot, outcome, answered_at, random_fraction());
+        }
+        report_outcomes(&elections.cx, &ballots, &outcomes, answered_at.saturating_sub(now));
+    }
 
-let now = elections.cx.clock.elapsed();
-leaderless.next_due().map(|at| at.saturating_sub(now))
+    let now = elections.cx.clock.elapsed();
+    leaderless.next_due().map(|at| at.saturating_sub(now))
 }
 
 /// From 0 to 1.
 fn random_fraction() -> f64 {
-const STEPS: u32 = 1_000;
-f64::from(u32::try_from(random::below(STEPS.into())).unwrap_or(0)) / f64::from(STEPS)
+    const STEPS: u32 = 1_000;
+    f64::from(u32::try_from(random::below(STEPS.into())).unwrap_or(0)) / f64::from(STEPS)
 }
 
 /// Counts and logs the outcomes of ballots: one line for all normal elections, one per topic for elections that may lose records.
@@ -170,7 +170,7 @@ fn report_outcomes(cx: &BrokerContext, ballots: &[Ballot], outcomes: &[Partition
         match outcome {
             PartitionOutcome::Written(_) => {
                 won += 1;
-events::elected(label_of(ballot.reason));
+                events::elected(label_of(ballot.reason));
                 if ballot.may_lose_records() {
                     let topic = doubtful.entry((ballot.reason, ballot.change.topic)).or_default();
                     topic.push(ballot.change.partition);
@@ -193,20 +193,20 @@ events::elected(label_of(ballot.reason));
     if let Some(why) = failed {
         warn!(why, "leader elections failed, trying again");
     }
-for ((reason, topic), partitions) in doubtful {
-warn_of_possible_loss(&cx.image(), reason, topic, &partitions);
-}
+    for ((reason, topic), partitions) in doubtful {
+        warn_of_possible_loss(&cx.image(), reason, topic, &partitions);
+    }
 }
 
 fn warn_of_possible_loss(image: &ClusterImage, reason: ElectionReason, topic: TopicId, partitions: &[i32]) {
-let topic = image.topics.get(&topic).map_or_else(String::new, |topic| topic.name.to_string());
-if reason == ElectionReason::LastKnownLeader {
-warn!(
+    let topic = image.topics.get(&topic).map_or_else(String::new, |topic| topic.name.to_string());
+    if reason == ElectionReason::LastKnownLeader {
+        warn!(
             topic,
             ?partitions,
             "the last known leader has elected the most complete log: all in-sync replicas may have lost data"
         );
-} else {
-warn!(topic, ?partitions, "UNCLEAN election: records may be lost");
-}
+    } else {
+        warn!(topic, ?partitions, "UNCLEAN election: records may be lost");
+    }
 }

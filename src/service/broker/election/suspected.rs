@@ -20,31 +20,31 @@ pub struct AbsentBrokers {
     image: Arc<ClusterImage>,
     /// Registrations whose connection closed and that have not responded since.
     suspected: BTreeSet<ReplicaEntry>,
-/// Brokers whose registration ended without a controlled shutdown.
-died: BTreeMap<BrokerId, Death>,
+    /// Brokers whose registration ended without a controlled shutdown.
+    died: BTreeMap<BrokerId, Death>,
 }
 
 #[derive(Debug, Clone)]
 struct Death {
-at: Duration,
-last_registration: Arc<BrokerImage>,
+    at: Duration,
+    last_registration: Arc<BrokerImage>,
 }
 
 impl AbsentBrokers {
     /// Applies a newer image. Forgets brokers that died more than `kept` ago.
     pub fn observe(&mut self, image: &Arc<ClusterImage>, now: Duration, kept: Duration) {
-self.died.retain(|_, death| now.saturating_sub(death.at) < kept);
-if Arc::ptr_eq(&self.image, image) {
-return;
-}
+        self.died.retain(|_, death| now.saturating_sub(death.at) < kept);
+        if Arc::ptr_eq(&self.image, image) {
+            return;
+        }
 
-let before = std::mem::replace(&mut self.image, Arc::clone(image));
-for broker in before.brokers.values() {
-let has_stopped = broker.stopping || image.stopped.get(&broker.id) == Some(&broker.epoch);
-if !has_stopped && !image.is_registered(ReplicaEntry { id: broker.id, epoch: broker.epoch }) {
-self.died.insert(broker.id, Death { at: now, last_registration: Arc::clone(broker) });
-}
-}
+        let before = std::mem::replace(&mut self.image, Arc::clone(image));
+        for broker in before.brokers.values() {
+            let has_stopped = broker.stopping || image.stopped.get(&broker.id) == Some(&broker.epoch);
+            if !has_stopped && !image.is_registered(ReplicaEntry { id: broker.id, epoch: broker.epoch }) {
+                self.died.insert(broker.id, Death { at: now, last_registration: Arc::clone(broker) });
+            }
+        }
         self.suspected.retain(|entry| image.is_registered(*entry));
     }
 
@@ -61,8 +61,8 @@ self.died.insert(broker.id, Death { at: now, last_registration: Arc::clone(broke
     /// Brokers that died recently and did not return. They stay in the list of brokers that clients get: librdkafka ends its thread for a
     /// broker that is missing there, and moves that broker's partitions only at its next metadata refresh.
     pub fn died(&self) -> impl Iterator<Item = &Arc<BrokerImage>> {
-let dead = self.died.values().map(|death| &death.last_registration);
-dead.filter(|broker| !self.image.brokers.contains_key(&broker.id))
+        let dead = self.died.values().map(|death| &death.last_registration);
+        dead.filter(|broker| !self.image.brokers.contains_key(&broker.id))
     }
 
     /// Returns the leaders, except `me`, of partitions in `topics` (`None`: all topics) that another replica can take over.
@@ -99,7 +99,8 @@ dead.filter(|broker| !self.image.brokers.contains_key(&broker.id))
 
     fn is_absent(&self, leader: ReplicaEntry) -> bool {
         let died = self.died.get(&leader.id);
-self.suspected.contains(&leader) || died.is_some_and(|death| death.last_registration.epoch == leader.epoch)
+        self.suspected.contains(&leader)
+            || died.is_some_and(|death| death.last_registration.epoch == leader.epoch)
     }
 
     /// Whether another replica from the ISR or ELR is registered and can take over.

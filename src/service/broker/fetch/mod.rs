@@ -267,7 +267,9 @@ impl Fetch<'_> {
 /// Marks the partitions that must be read again after a wait: the `changed` ones, and those whose result depends on the ones before them.
 fn mark_outdated(fetched: &mut [Fetched], mut changed: Vec<PartitionKey>) {
     // Indexes are quicker to compare than topics.
-let order = |one: &PartitionKey, other: &PartitionKey| one.index.cmp(&other.index).then_with(|| one.topic.cmp(&other.topic));
+    let order = |one: &PartitionKey, other: &PartitionKey| {
+        one.index.cmp(&other.index).then_with(|| one.topic.cmp(&other.topic))
+    };
     changed.sort_unstable_by(order);
 
     for one in fetched {

@@ -90,7 +90,11 @@ impl<'a> Reader<'a> {
 
         for partitions in fetched.chunk_by_mut(Fetched::has_topic_of) {
             let Some(first) = partitions.iter().find(|one| one.is_outdated) else { continue };
-            if self.params.permissions.is_some_and(|permissions| !may_read(permissions, &first.asked.key.topic)) {
+            if self
+                .params
+                .permissions
+                .is_some_and(|permissions| !may_read(permissions, &first.asked.key.topic))
+            {
                 partitions.iter_mut().for_each(|one| one.fail(ErrorCode::TopicAuthorizationFailed.into()));
                 continue;
             }
@@ -261,9 +265,9 @@ impl<'a> Reader<'a> {
         }
 
         match self.params.near {
-Some((client, image)) if from >= log.log_start_offset() => {
-Ok(partition.nearest(image, client, from).map(Content::Nearest))
-}
+            Some((client, image)) if from >= log.log_start_offset() => {
+                Ok(partition.nearest(image, client, from).map(Content::Nearest))
+            }
             _ => Ok(None),
         }
     }

@@ -132,7 +132,7 @@ impl BackupFiles {
         let change = Change::between(&before, image, now);
         small_file::append_secret(&self.directory.join(changes::FILE_NAME), &change.encode())?;
         self.present = Some(Arc::clone(image));
-self.has_changes = true;
+        self.has_changes = true;
         Ok(())
     }
 
@@ -168,7 +168,7 @@ self.has_changes = true;
         // Its records are older than the copy now.
         small_file::remove(&self.directory.join(changes::FILE_NAME))?;
         self.present = Some(Arc::clone(image));
-self.has_changes = false;
+        self.has_changes = false;
         Ok(())
     }
 }

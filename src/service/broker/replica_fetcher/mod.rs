@@ -24,7 +24,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use self::failures::{LastingFailure, Failures};
+use self::failures::{Failures, LastingFailure};
 use self::worker::Worker;
 use super::context::links::Links;
 use super::context::partitions::PartitionId;

@@ -48,8 +48,12 @@ impl ShareGroups {
         let mut letters: Vec<_> =
             source.loaded.inspect(|core| core.dead_letters(&rules).take(LETTERS_MAX).collect());
 
-let topic = if image.has_dead_letters() { DeadLetterTopic::of(image.group_config(&slot.key.group)) } else { None };
-if let Some(topic) = topic {
+        let topic = if image.has_dead_letters() {
+            DeadLetterTopic::of(image.group_config(&slot.key.group))
+        } else {
+            None
+        };
+        if let Some(topic) = topic {
             match self.write_batch(source, topic, &letters).await {
                 Ok(written) => letters.truncate(written),
                 Err(ApiError { message: cause, .. }) => {
@@ -168,27 +172,33 @@ if let Some(topic) = topic {
             partition.append_as_leader(batch, acks, AppendOptions::default()).await?;
             return Ok(());
         }
-self.produce_at(leader, topic, index, batch).await
-}
+        self.produce_at(leader, topic, index, batch).await
+    }
 
-async fn produce_at(&self, leader: BrokerId, topic: &TopicImage, index: i32, batch: Bytes) -> Result<(), ApiError> {
-let partition = PartitionProduceData::default().with_index(index).with_records(Some(batch));
-let data = TopicProduceData::default()
-.with_name(TopicName(StrBytes::from_string(topic.name.to_string())))
-.with_topic_id(topic.id.uuid())
-.with_partition_data(vec![partition]);
-let request = ProduceRequest::default().with_acks(-1).with_timeout_ms(TIMEOUT_MS.into());
-let request = ReplicatedWrite { request: request.with_topic_data(vec![data]), timeout: TIMEOUT };
+    async fn produce_at(
+        &self,
+        leader: BrokerId,
+        topic: &TopicImage,
+        index: i32,
+        batch: Bytes,
+    ) -> Result<(), ApiError> {
+        let partition = PartitionProduceData::default().with_index(index).with_records(Some(batch));
+        let data = TopicProduceData::default()
+            .with_name(TopicName(StrBytes::from_string(topic.name.to_string())))
+            .with_topic_id(topic.id.uuid())
+            .with_partition_data(vec![partition]);
+        let request = ProduceRequest::default().with_acks(-1).with_timeout_ms(TIMEOUT_MS.into());
+        let request = ReplicatedWrite { request: request.with_topic_data(vec![data]), timeout: TIMEOUT };
 
-let response = self.peers.ask_leader(leader, &request).await.ok();
-let reply = response.and_then(|mut response| response.responses.pop()?.partition_responses.pop());
-let reply = reply
-.ok_or_else(|| ApiError::invalid(format!("its leader, broker {leader}, does not respond")))?;
-match ErrorCode::from_code(reply.error_code).unwrap_or(ErrorCode::UnknownServerError) {
-ErrorCode::None => Ok(()),
-code => Err(ApiError::new(code, reply.error_message.as_deref().unwrap_or(code.message()))),
-}
-}
+        let response = self.peers.ask_leader(leader, &request).await.ok();
+        let reply = response.and_then(|mut response| response.responses.pop()?.partition_responses.pop());
+        let reply = reply
+            .ok_or_else(|| ApiError::invalid(format!("its leader, broker {leader}, does not respond")))?;
+        match ErrorCode::from_code(reply.error_code).unwrap_or(ErrorCode::UnknownServerError) {
+            ErrorCode::None => Ok(()),
+            code => Err(ApiError::new(code, reply.error_message.as_deref().unwrap_or(code.message()))),
+        }
+    }
 }
 
 /// Reads batches from the offset `from` on. Also returns the offset below which the log has no other records.

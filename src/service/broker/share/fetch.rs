@@ -42,20 +42,20 @@ impl Fetch<'_> {
             let mut steps = self.share_groups.steps_of(self.session);
             let all_due = self.session.mark_all_if_due(now);
 
-let is_due = has_passed(self.time.deadline) || self.has_min_bytes(&mut steps).await;
-let found = if is_due { self.acquire(&mut steps).await } else { Found::default() };
-for (held, source, taking) in found.records {
-deliver(&held, &source, taking, responses);
-}
+            let is_due = has_passed(self.time.deadline) || self.has_min_bytes(&mut steps).await;
+            let found = if is_due { self.acquire(&mut steps).await } else { Found::default() };
+            for (held, source, taking) in found.records {
+                deliver(&held, &source, taking, responses);
+            }
 
-let new_errors = found.errors.iter().filter(|(held, error)| held.note(error.code)).count();
-let deadline = self.time.until(!found.not_ready.iter().any(|held| self.is_in_first_load(held)));
-if new_errors > 0 || has_passed(deadline) || responses.records > 0 {
-return add_errors(found.not_ready, found.errors, responses);
-}
+            let new_errors = found.errors.iter().filter(|(held, error)| held.note(error.code)).count();
+            let deadline = self.time.until(!found.not_ready.iter().any(|held| self.is_in_first_load(held)));
+            if new_errors > 0 || has_passed(deadline) || responses.records > 0 {
+                return add_errors(found.not_ready, found.errors, responses);
+            }
 
-let wakes_at = if has_passed(self.time.deadline) { deadline } else { self.time.deadline };
-self.wait(wakes_at.min(all_due)).await;
+            let wakes_at = if has_passed(self.time.deadline) { deadline } else { self.time.deadline };
+            self.wait(wakes_at.min(all_due)).await;
         }
     }
 
@@ -70,10 +70,12 @@ self.wait(wakes_at.min(all_due)).await;
         let key = held.watch_key();
         held.slot.watches.add(watch, &key);
 
-let Some(source) = self.share_groups.readable_source(self.asked, held)? else { return Ok(None) };
-if source.loaded.is_late() { return Ok(None); }
-source.partition.watch(watch, &key);
-Ok(Some(source))
+        let Some(source) = self.share_groups.readable_source(self.asked, held)? else { return Ok(None) };
+        if source.loaded.is_late() {
+            return Ok(None);
+        }
+        source.partition.watch(watch, &key);
+        Ok(Some(source))
     }
 
     async fn has_min_bytes(&self, steps: &mut PendingWrites<'_>) -> bool {
@@ -111,7 +113,7 @@ Ok(Some(source))
 
         for _ in 0..watch.marked() {
             let Some(held) = watch.take_first().and_then(|key| self.session.fetched(&key)) else { continue };
-let source = match self.acquire_in(&held, steps, &mut taking).await {
+            let source = match self.acquire_in(&held, steps, &mut taking).await {
                 Ok(Some(source)) => source,
                 failed => {
                     watch.mark(&held.watch_key());
@@ -141,14 +143,14 @@ let source = match self.acquire_in(&held, steps, &mut taking).await {
     }
 
     /// Acquires records of one partition, if it is ready.
-async fn acquire_in(
+    async fn acquire_in(
         &self,
         held: &CachedPartition,
         steps: &mut PendingWrites<'_>,
         taking: &mut AcquireRequest,
     ) -> Result<Option<LeaderPartition>, FetchError> {
         let Some(source) = self.source(held)? else { return Ok(None) };
-match source.acquire(steps, taking).await {
+        match source.acquire(steps, taking).await {
             Err(error) if taking.size_bytes == 0 => {
                 *taking = taking.of_next_partition();
                 return Err(error);
@@ -170,17 +172,17 @@ match source.acquire(steps, taking).await {
 }
 
 fn add_errors(
-not_ready: Vec<Arc<CachedPartition>>,
-mut errors: Vec<(Arc<CachedPartition>, FetchError)>,
-responses: &mut PartitionResponses,
+    not_ready: Vec<Arc<CachedPartition>>,
+    mut errors: Vec<(Arc<CachedPartition>, FetchError)>,
+    responses: &mut PartitionResponses,
 ) {
-// Beside records, a partition that is not ready is only silent: after an error the client asks for metadata.
-if responses.records == 0 {
-errors.extend(not_ready.into_iter().map(|held| (held, NO_STATE.into())));
-}
-for (held, error) in errors {
-responses.failed(held.id(), error).error = error.code;
-}
+    // Beside records, a partition that is not ready is only silent: after an error the client asks for metadata.
+    if responses.records == 0 {
+        errors.extend(not_ready.into_iter().map(|held| (held, NO_STATE.into())));
+    }
+    for (held, error) in errors {
+        responses.failed(held.id(), error).error = error.code;
+    }
 }
 
 fn deliver(
@@ -196,7 +198,7 @@ fn deliver(
     metrics::count(Flow::FetchedRecords, records.unsigned_abs());
     metrics::count(Flow::FetchedBytes, taking.size_bytes as u64);
 
-let response = responses.partition(held.id());
-response.records = taking.records;
-response.acquired = taking.acquisition.acquired;
+    let response = responses.partition(held.id());
+    response.records = taking.records;
+    response.acquired = taking.acquisition.acquired;
 }

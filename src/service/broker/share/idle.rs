@@ -10,20 +10,20 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use tokio_util::sync::CancellationToken;
 
-use super::sessions::SessionId;
 use super::ShareGroups;
 use super::request::{Limits, ShareRequest};
+use super::sessions::SessionId;
 use super::sessions::ShareConnection;
 use crate::broker::peers::BrokerRequest;
 use crate::client::{BrokerConn, ClientError};
 use crate::coordinator::group::command::Name;
+use crate::coordinator::share::STATE_TOPIC;
 use crate::coordinator::share::ShareKey;
+use crate::metadata::image::ClusterImage;
 use crate::protocol::messages::share_fetch::{AcknowledgedPartition, CLOSES, ShareFetch};
 use crate::protocol::messages::share_state::by_topic;
 use crate::replication::election;
 use crate::types::BrokerId;
-use crate::coordinator::share::STATE_TOPIC;
-use crate::metadata::image::ClusterImage;
 use crate::types::Offset;
 
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -99,11 +99,17 @@ impl ShareGroups {
             let limits = Some(Limits { max_wait: Duration::ZERO, max_bytes: 0 });
             let request = &request;
             let connection = &ShareConnection::default();
-let asked = ShareRequest { id: SessionId { group, member }, request, limits, permissions: None, connection };
+            let asked = ShareRequest {
+                id: SessionId { group, member },
+                request,
+                limits,
+                permissions: None,
+                connection,
+            };
             let _ = self.share(asked).await;
         } else {
-request.group = Some(group);
-request.member = Some(member);
+            request.group = Some(group);
+            request.member = Some(member);
             let _ = self.peers.ask_broker(leader, &request).await;
         }
     }

@@ -68,17 +68,17 @@ enum Task {
 
 impl Loaded {
     pub fn new(leader_epoch: LeaderEpoch, state_epoch: i32, progress: Progress) -> Self {
-Self {
-leader_epoch,
-state_epoch,
-core: Mutex::new(SharePartition::new(progress)),
-stored: AtomicU64::new(0),
-late: AtomicU64::new(0),
-is_dropped: AtomicBool::new(false),
-expiry_ms: AtomicI64::new(Millis::MAX),
-expires_sooner: Notify::new(),
-running: Mutex::default(),
-}
+        Self {
+            leader_epoch,
+            state_epoch,
+            core: Mutex::new(SharePartition::new(progress)),
+            stored: AtomicU64::new(0),
+            late: AtomicU64::new(0),
+            is_dropped: AtomicBool::new(false),
+            expiry_ms: AtomicI64::new(Millis::MAX),
+            expires_sooner: Notify::new(),
+            running: Mutex::default(),
+        }
     }
 
     pub fn inspect<T>(&self, inspect: impl FnOnce(&SharePartition) -> T) -> T {
@@ -127,20 +127,20 @@ pub(super) struct PendingWrites<'a> {
 
 impl PendingWrites<'_> {
     /// Lets the locks of a share partition expire, and takes a step in it.
-pub fn apply<T>(
-&mut self,
-source: &LeaderPartition,
-change: impl FnOnce(&mut SharePartition, &Step) -> T,
-) -> T {
-let (result, new_version) = self.share_groups.change(source, &self.step, change);
-if let Some(version) = new_version {
-self.changed.insert((source.slot.key.topic, source.slot.key.index), (source.clone(), version));
-}
-result
+    pub fn apply<T>(
+        &mut self,
+        source: &LeaderPartition,
+        change: impl FnOnce(&mut SharePartition, &Step) -> T,
+    ) -> T {
+        let (result, new_version) = self.share_groups.change(source, &self.step, change);
+        if let Some(version) = new_version {
+            self.changed.insert((source.slot.key.topic, source.slot.key.index), (source.clone(), version));
+        }
+        result
     }
 
     /// Waits until the changes are stored (rule G4), as long as the request may. Returns the partitions whose changes are not.
-pub async fn wait_until_stored(self, time: RequestTimes) -> Vec<PartitionId> {
+    pub async fn wait_until_stored(self, time: RequestTimes) -> Vec<PartitionId> {
         let mut not_stored = Vec::new();
         for (id, (LeaderPartition { slot, loaded, .. }, version)) in self.changed {
             let has_ended = || (loaded.stored.load(SeqCst) >= version || loaded.is_dropped()).then_some(());
@@ -180,7 +180,7 @@ impl ShareGroups {
         &self,
         source: &LeaderPartition,
         step: &Step,
-change: impl FnOnce(&mut SharePartition, &Step) -> T,
+        change: impl FnOnce(&mut SharePartition, &Step) -> T,
     ) -> (T, Option<u64>) {
         let next = |core: &SharePartition| core.next_to_read(step, &Acquisition::ANY_RECORD);
         let loaded = &source.loaded;
@@ -192,9 +192,9 @@ change: impl FnOnce(&mut SharePartition, &Step) -> T,
         if may_expire {
             events::SHARE_RECORDS_EXPIRED.add(core.expire(step) as f64);
         }
-let result = change(&mut core, step);
+        let result = change(&mut core, step);
 
-let version = (core.version() != before).then(|| core.version());
+        let version = (core.version() != before).then(|| core.version());
         let is_sooner = core.next_expiry_ms().is_some_and(|at| at < loaded.expiry_ms.fetch_min(at, SeqCst));
         let wakes = (may_expire || version.is_some()) && next(&core) != next_before;
         let given_up = core.take_discarded();
@@ -210,7 +210,7 @@ let version = (core.version() != before).then(|| core.version());
             self.report_given_up(&source.slot, &given_up);
             self.start_tasks(source);
         }
-(result, version)
+        (result, version)
     }
 
     fn report_given_up(&self, slot: &Slot, given_up: &[std::ops::Range<i64>]) {

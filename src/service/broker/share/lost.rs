@@ -70,7 +70,9 @@ impl ShareGroups {
                 .map(|key| self.ask_once(key, SummarizeState { index: key.index, leader_epoch: 0 }, true));
             for (key, summary) in keys.iter().zip(join_all(summaries).await) {
                 is_complete &= summary.state_epoch > 0;
-                if summary.error.is_none() && summary.state_epoch == 0 { missing.push(key.clone()); }
+                if summary.error.is_none() && summary.state_epoch == 0 {
+                    missing.push(key.clone());
+                }
             }
         }
 

@@ -69,37 +69,37 @@ impl AcquireRequest {
         chunk: &Bytes,
         aborted: &[AbortedTransaction],
     ) -> Result<Option<i64>, ErrorCode> {
-// Adjacent batches are sent as one slice.
-let mut position = 0;
-let mut slice = 0..0;
-for batch in batch::split(chunk) {
-let (header, _) = batch.map_err(|_| ErrorCode::CorruptMessage)?;
-if !self.has_room_for(&header) {
-self.is_cut = true;
-return Ok(None);
-}
+        // Adjacent batches are sent as one slice.
+        let mut position = 0;
+        let mut slice = 0..0;
+        for batch in batch::split(chunk) {
+            let (header, _) = batch.map_err(|_| ErrorCode::CorruptMessage)?;
+            if !self.has_room_for(&header) {
+                self.is_cut = true;
+                return Ok(None);
+            }
 
-if core.acquire(step, &mut self.acquisition, from, &log_batch(&header, aborted)) {
-if slice.end == position && !slice.is_empty() {
-self.records.pop();
-} else {
-slice.start = position;
-}
-slice.end = position + header.size_bytes();
-self.records.push(chunk.slice(slice.clone()));
-self.size_bytes += header.size_bytes();
-}
+            if core.acquire(step, &mut self.acquisition, from, &log_batch(&header, aborted)) {
+                if slice.end == position && !slice.is_empty() {
+                    self.records.pop();
+                } else {
+                    slice.start = position;
+                }
+                slice.end = position + header.size_bytes();
+                self.records.push(chunk.slice(slice.clone()));
+                self.size_bytes += header.size_bytes();
+            }
 
-position += header.size_bytes();
-from = header.next_offset();
-}
+            position += header.size_bytes();
+            from = header.next_offset();
+        }
         Ok(Some(from))
     }
 }
 
 impl LeaderPartition {
     /// Acquires records until `taking` has enough, or no more are available.
-pub async fn acquire(
+    pub async fn acquire(
         &self,
         steps: &mut PendingWrites<'_>,
         taking: &mut AcquireRequest,
@@ -141,7 +141,7 @@ pub async fn acquire(
         enough: usize,
     ) -> Result<usize, FetchError> {
         let Some(from) = self.next_to_read(steps, &Acquisition::ANY_RECORD) else { return Ok(0) };
-let end = readable_end(&self.partition, &steps.step);
+        let end = readable_end(&self.partition, &steps.step);
         let (read, _) = read(&self.partition, &steps.step, from, enough).await?;
         let is_cut = read.size_bytes > 0 && read.cursor.is_none_or(|cursor| cursor.offset() < end);
         Ok(if is_cut { enough } else { read.size_bytes })
@@ -168,7 +168,7 @@ async fn read(
     from: i64,
     max_bytes: usize,
 ) -> Result<(Read, Vec<AbortedTransaction>), PartitionError> {
-let end = readable_end(partition, step);
+    let end = readable_end(partition, step);
     let Some(from) = Offset::new(from).filter(|from| *from < end) else { return Ok(Default::default()) };
 
     let options = ReadOptions { max_bytes, min_one_batch: true, end, cursor: None };

@@ -6,15 +6,14 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use super::sessions::SessionId;
 use super::ShareGroups;
 use super::fetch::Fetch;
 use super::loaded::{LeaderPartition, NO_STATE};
+use super::sessions::SessionId;
 use super::sessions::{CachedPartition, Session, ShareConnection};
 use crate::broker::auth::permissions::Permissions;
 use crate::broker::context::partitions::PartitionId;
 use crate::broker::fetch::FetchError;
-use crate::coordinator::group::command::Name;
 use crate::coordinator::share::partition::{AcknowledgeType, Acknowledgements};
 use crate::protocol::error::ErrorCode;
 use crate::protocol::messages::fetch_response::CurrentLeader;
@@ -27,7 +26,7 @@ pub(super) const GRACE: Duration = Duration::from_secs(2);
 
 /// A checked request. A ShareAcknowledge has the form of a fetch without [`ShareRequest::limits`].
 pub struct ShareRequest<'a> {
-pub id: SessionId,
+    pub id: SessionId,
     pub request: &'a ShareFetch,
     pub limits: Option<Limits>,
     /// `None`: it may read every topic.
@@ -94,7 +93,7 @@ impl ShareGroups {
 
         let mut ended = Vec::new();
         let entered = self.enter_share_session(&asked, &mut ended);
-let lock_ms = self.delivery_rules(&asked.id.group).lock_ms;
+        let lock_ms = self.delivery_rules(&asked.id.group).lock_ms;
         let mut responses = PartitionResponses { lock_ms, ..PartitionResponses::default() };
         if let Ok(session) = &entered {
             self.acknowledge(&asked, session, for_writes, &mut responses).await;
@@ -172,12 +171,14 @@ let lock_ms = self.delivery_rules(&asked.id.group).lock_ms;
 
                 let applied =
                     Acknowledgements::read(&partition.batches, asked.request.renews).and_then(|all| {
-steps.apply(&source, |core, step| core.acknowledge(step, &all)).map(|()| record_metrics(&all))
+                        steps
+                            .apply(&source, |core, step| core.acknowledge(step, &all))
+                            .map(|()| record_metrics(&all))
                     });
                 let response = responses.partition(held.id());
                 if let Err((error, message)) = applied {
-response.acknowledge_error = error;
-response.acknowledge_message = Some(message.to_owned());
+                    response.acknowledge_error = error;
+                    response.acknowledge_message = Some(message.to_owned());
                 }
             }
         }

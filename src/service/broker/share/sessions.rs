@@ -39,13 +39,13 @@ pub struct ShareSessions {
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SessionId {
-pub group: Name,
-pub member: Name,
+    pub group: Name,
+    pub member: Name,
 }
 
 #[derive(Default)]
 struct Table {
-sessions: BTreeMap<SessionId, Arc<Session>>,
+    sessions: BTreeMap<SessionId, Arc<Session>>,
     slots: BTreeMap<ShareKey, Weak<Slot>>,
     /// Their number after unused ones were last removed.
     slots_in_use: usize,
@@ -88,11 +88,11 @@ impl Session {
 
     /// The partition of a key of the watch, if the member fetches it.
     pub fn fetched(&self, key: &PartitionKey) -> Option<Arc<CachedPartition>> {
-let TopicKey::Id(topic) = key.topic else { return None };
-let id = (topic, key.index);
+        let TopicKey::Id(topic) = key.topic else { return None };
+        let id = (topic, key.index);
 
-let state = self.state.lock();
-if state.forgotten.contains(&id) { None } else { state.partitions.get(&id).cloned() }
+        let state = self.state.lock();
+        if state.forgotten.contains(&id) { None } else { state.partitions.get(&id).cloned() }
     }
 
     /// The fetched partitions in the watch.
@@ -125,7 +125,7 @@ impl CachedPartition {
     }
 
     pub fn watch_key(&self) -> PartitionKey {
-PartitionKey { topic: TopicKey::Id(self.slot.key.topic), index: self.slot.key.index }
+        PartitionKey { topic: TopicKey::Id(self.slot.key.topic), index: self.slot.key.index }
     }
 
     /// Whether the outcome of a read differs from that of the previous one.
@@ -150,21 +150,21 @@ pub struct ShareConnection(OnceLock<KnownConnection>);
 /// A connection that has opened a session.
 #[derive(Debug)]
 struct KnownConnection {
-share_groups: Weak<ShareGroups>,
-number: u64,
+    share_groups: Weak<ShareGroups>,
+    number: u64,
 }
 
 impl Drop for ShareConnection {
-fn drop(&mut self) {
-let Some(KnownConnection { share_groups, number }) = self.0.get() else { return };
-let Some(share_groups) = share_groups.upgrade() else { return };
+    fn drop(&mut self) {
+        let Some(KnownConnection { share_groups, number }) = self.0.get() else { return };
+        let Some(share_groups) = share_groups.upgrade() else { return };
 
-let ended = share_groups.sessions.table.lock().remove_where(|session| session.connection == *number);
-for session in &ended {
-// No request is left to wait for the writes.
-drop(share_groups.release_records(session));
-}
-}
+        let ended = share_groups.sessions.table.lock().remove_where(|session| session.connection == *number);
+        for session in &ended {
+            // No request is left to wait for the writes.
+            drop(share_groups.release_records(session));
+        }
+    }
 }
 
 impl ShareSessions {
@@ -190,11 +190,11 @@ impl Table {
         ended
     }
 
-fn remove(&mut self, id: &SessionId) -> Option<Arc<Session>> {
+    fn remove(&mut self, id: &SessionId) -> Option<Arc<Session>> {
         self.sessions.remove(id).inspect(|session| self.bytes -= session.bytes())
     }
 
-fn insert(&mut self, id: SessionId, session: Arc<Session>) {
+    fn insert(&mut self, id: SessionId, session: Arc<Session>) {
         self.bytes += session.bytes();
         self.sessions.insert(id, session);
         if self.slots.len() > 2 * self.slots_in_use {
@@ -216,7 +216,9 @@ fn insert(&mut self, id: SessionId, session: Arc<Session>) {
         for id in named(request) {
             if !partitions.contains_key(&id) || (fetches.is_some() && forgotten.remove(&id)) {
                 let held = self.hold(&session.group, id, fetches.unwrap_or_default());
-if fetches.is_none() { forgotten.insert(id); }
+                if fetches.is_none() {
+                    forgotten.insert(id);
+                }
                 session.watch.mark(&held.watch_key());
                 partitions.insert(id, Arc::new(held));
             }
@@ -265,13 +267,16 @@ impl ShareGroups {
         let known = table.remove(id);
         let session = if request.session_epoch == OPENS {
             ended.extend(known);
-let connection = connection.0.get_or_init(|| KnownConnection { share_groups: self.me.clone(), number: sessions.next_number() });
-Arc::new(Session {
-group: id.group.clone(),
-holder: LockOwner(sessions.next_number()),
-connection: connection.number,
-..Session::default()
-})
+            let connection = connection.0.get_or_init(|| KnownConnection {
+                share_groups: self.me.clone(),
+                number: sessions.next_number(),
+            });
+            Arc::new(Session {
+                group: id.group.clone(),
+                holder: LockOwner(sessions.next_number()),
+                connection: connection.number,
+                ..Session::default()
+            })
         } else {
             known.ok_or(ErrorCode::ShareSessionNotFound)?
         };
@@ -299,7 +304,9 @@ connection: connection.number,
         let mut steps = self.steps_of(session);
         let all: Vec<_> = session.state.lock().partitions.values().cloned().collect();
         for held in all {
-if let Some(loaded) = held.slot.loaded.load_full() && let Ok(partition) = find(&self.cx, &held.watch_key()) {
+            if let Some(loaded) = held.slot.loaded.load_full()
+                && let Ok(partition) = find(&self.cx, &held.watch_key())
+            {
                 let source = LeaderPartition { partition, slot: Arc::clone(&held.slot), loaded };
                 steps.apply(&source, SharePartition::release_all);
             }

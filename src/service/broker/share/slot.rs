@@ -50,17 +50,17 @@ pub(super) struct Slot {
 
 impl Slot {
     pub fn new(key: ShareKey) -> Self {
-Self {
-key,
-loaded: ArcSwapOption::empty(),
-is_loading: AtomicBool::new(false),
-load_has_failed: AtomicBool::new(false),
-checked_at: Mutex::default(),
-watches: FetchWaiters::default(),
-changed: Notify::new(),
-state_failures: Failures::default(),
-letter_failures: Failures::default(),
-}
+        Self {
+            key,
+            loaded: ArcSwapOption::empty(),
+            is_loading: AtomicBool::new(false),
+            load_has_failed: AtomicBool::new(false),
+            checked_at: Mutex::default(),
+            watches: FetchWaiters::default(),
+            changed: Notify::new(),
+            state_failures: Failures::default(),
+            letter_failures: Failures::default(),
+        }
     }
 
     /// The share partition, if it was loaded in this leader epoch and is not dropped.
@@ -141,19 +141,22 @@ impl ShareGroups {
     fn note_not_loaded(&self, slot: &Slot, ApiError { code, message }: ApiError) -> Duration {
         // Clients can ask for any partition: that must neither flood the log (rule X13) nor fail health.
         let now = self.cx.clock.elapsed();
-let has_no_state = code == ErrorCode::InvalidRequest;
-if (has_no_state || slot.state_failures.are_any())
-&& let Some(kept_back) = self.lines.admit("not loaded", now)
-{
-let cause =
-if has_no_state { "the group has no state there; `ketcd group seek` sets one" } else { &message };
+        let has_no_state = code == ErrorCode::InvalidRequest;
+        if (has_no_state || slot.state_failures.are_any())
+            && let Some(kept_back) = self.lines.admit("not loaded", now)
+        {
+            let cause = if has_no_state {
+                "the group has no state there; `ketcd group seek` sets one"
+            } else {
+                &message
+            };
             warn!(
                 partition = self.share_partition_name(&slot.key),
                 cause, kept_back, "a share partition cannot be loaded"
             );
-}
+        }
 
-if has_no_state { NO_STATE_PAUSE } else { slot.state_failures.add(now, message) }
+        if has_no_state { NO_STATE_PAUSE } else { slot.state_failures.add(now, message) }
     }
 
     /// Loads the share partition, unless the one in memory is current.
@@ -181,17 +184,17 @@ if has_no_state { NO_STATE_PAUSE } else { slot.state_failures.add(now, message) 
             ReadState { index, leader_epoch: epoch.get(), checked_epoch: stored.leader_epoch, valid_end };
         let state = self.ask_about(slot, read).await?;
         let mut progress = Progress::of(state.start_offset, &state.batches);
-let is_first_read = progress.start() == NO_START;
-if is_first_read {
+        let is_first_read = progress.start() == NO_START;
+        if is_first_read {
             let reset = self.delivery_rules(&slot.key.group).offset_reset;
             progress.skip_to(self.first_offset(partition, reset).await?);
         }
 
         let loaded = Arc::new(Loaded::new(epoch, state.state_epoch, progress));
-if is_first_read {
-// Otherwise the next leader would begin at a later end of the log.
-let (_, write) = loaded.to_write(index);
-self.ask_about(slot, write).await?;
+        if is_first_read {
+            // Otherwise the next leader would begin at a later end of the log.
+            let (_, write) = loaded.to_write(index);
+            self.ask_about(slot, write).await?;
         }
 
         slot.loaded.store(Some(Arc::clone(&loaded)));

@@ -13,7 +13,7 @@ use crate::log::{Permit, ReadError, RemovalReason, UNKNOWN_END};
 use crate::metadata::image::{ClusterImage, ConfigEntity};
 use crate::metadata::keys::Key;
 use crate::metadata::tiers;
-use crate::tier::{Bucket as _, TierFailure, Marker, Store, TierError, TierResult, prefix_of_generation};
+use crate::tier::{Bucket as _, Marker, Store, TierError, TierFailure, TierResult, prefix_of_generation};
 use crate::types::TopicId;
 
 /// The pause while work is left.

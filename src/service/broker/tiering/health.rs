@@ -10,7 +10,7 @@ use crate::broker::context::BrokerContext;
 use crate::broker::context::health::LASTING;
 use crate::client::reports::{Message, Problem, ProblemKind};
 use crate::metadata::image::{ClusterImage, SelectedTopics};
-use crate::tier::{Backlog, TierFailure, Loss, Status, Store, TierError, TierLeader, plan};
+use crate::tier::{Backlog, Loss, Status, Store, TierError, TierFailure, TierLeader, plan};
 use crate::types::TopicPartition;
 use crate::types::words::{count, count_with_first};
 
@@ -221,14 +221,17 @@ fn behind(cx: &BrokerContext, led: &[Led]) -> Option<Problem> {
 }
 
 fn many_remote_segments(led: &[Led]) -> Option<Problem> {
-    let mut large =
-        led.iter().filter(|one| one.leader.manifest().is_some_and(|it| it.remote_segments.len() >= REMOTE_SEGMENTS_MAX));
+    let mut large = led.iter().filter(|one| {
+        one.leader.manifest().is_some_and(|it| it.remote_segments.len() >= REMOTE_SEGMENTS_MAX)
+    });
     let first = &large.next()?.name;
     let count = large.count() + 1;
 
     let partitions = count_with_first(count, "partition", first);
     let problem = Message {
-        fact: &format!("the bucket has {REMOTE_SEGMENTS_MAX} or more remote segments for each of {partitions}"),
+        fact: &format!(
+            "the bucket has {REMOTE_SEGMENTS_MAX} or more remote segments for each of {partitions}"
+        ),
         consequence: "each new leader loads the list of all of them",
         repair: "raise segment.bytes and segment.ms, or lower the retention",
     }

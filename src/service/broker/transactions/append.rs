@@ -55,7 +55,7 @@ impl Transactions {
         from: TransactionalProducer,
         acks: Acks,
         options: AppendOptions,
-) -> MaybeFuture<TransactionalAppendResult> {
+    ) -> MaybeFuture<TransactionalAppendResult> {
         if !partition.has_waiting(from.producer.id) {
             let guard = partition.log().verification_guard(from.producer, partition.role().epoch());
             if let MaybeFuture::Ready(Ok(None)) = guard {
@@ -69,7 +69,7 @@ impl Transactions {
             let transactions = Arc::clone(&transactions);
             let partition = Arc::clone(&here);
             let from = from.clone();
-async move { transactions.verify_with_coordinator(&partition, &from, options).await }.boxed()
+            async move { transactions.verify_with_coordinator(&partition, &from, options).await }.boxed()
         };
 
         partition.append_in_order(batch, acks, confirm).map(|appended| match appended {
@@ -82,7 +82,7 @@ async move { transactions.verify_with_coordinator(&partition, &from, options).aw
     }
 
     /// The options for an append, with the coordinator's confirmation if one is needed.
-async fn verify_with_coordinator(
+    async fn verify_with_coordinator(
         &self,
         partition: &Partition,
         from: &TransactionalProducer,

@@ -3,9 +3,9 @@
 pub(super) mod access;
 pub mod endpoint;
 pub mod in_process;
+pub(super) mod leader_hints;
 pub(super) mod outcome;
 pub(super) mod quotas;
-pub(super) mod leader_hints;
 pub mod refused_batches;
 mod relay;
 pub mod reply;

@@ -123,22 +123,22 @@ pub fn ballot(at: PartitionRef<'_>, me: ReplicaEntry, rules: ElectionRules) -> O
         return None;
     }
 
-let (reason, rank) = candidacy(image, state, me, rules.unclean)?;
-let unclean = reason >= ElectionReason::LastKnownLeader;
-let isr = isr_after_election(image, state, me, reason);
-let min_isr = members::min_isr_of(rules.min_insync_replicas, state);
-let elr = if unclean { Vec::new() } else { members::next_elr(image, state, &isr, min_isr) };
+    let (reason, rank) = candidacy(image, state, me, rules.unclean)?;
+    let unclean = reason >= ElectionReason::LastKnownLeader;
+    let isr = isr_after_election(image, state, me, reason);
+    let min_isr = members::min_isr_of(rules.min_insync_replicas, state);
+    let elr = if unclean { Vec::new() } else { members::next_elr(image, state, &isr, min_isr) };
 
-let mut preconditions = vec![Precondition::BrokerEpochCurrent(me)];
-preconditions.extend(state.leader.map(Precondition::BrokerEpochEnded));
-if reason == ElectionReason::LastKnownLeader {
-// Every member may have lost data (rule U1), unless a test's mutation disables a guard.
-preconditions.extend(members::lost(image, state.isr.iter().chain(&state.elr)));
-} else if !unclean {
-preconditions.extend(members::intact(isr.iter().chain(&elr)));
-}
+    let mut preconditions = vec![Precondition::BrokerEpochCurrent(me)];
+    preconditions.extend(state.leader.map(Precondition::BrokerEpochEnded));
+    if reason == ElectionReason::LastKnownLeader {
+        // Every member may have lost data (rule U1), unless a test's mutation disables a guard.
+        preconditions.extend(members::lost(image, state.isr.iter().chain(&state.elr)));
+    } else if !unclean {
+        preconditions.extend(members::intact(isr.iter().chain(&elr)));
+    }
 
-let why = format!("broker {} elected: {}", me.id, describe(reason));
+    let why = format!("broker {} elected: {}", me.id, describe(reason));
     let change = at.change(preconditions, |value| {
         value.leader = Some(me);
         value.leader_epoch = state.leader_epoch.next();
@@ -159,16 +159,23 @@ let why = format!("broker {} elected: {}", me.id, describe(reason));
 
 /// A member whose broker is not registered leaves the ISR, as Kafka's controller removes a fenced broker. It joins the ELR if the remaining
 /// ISR is too small.
-fn isr_after_election(image: &ClusterImage, state: &PartitionImage, me: ReplicaEntry, reason: ElectionReason) -> Vec<ReplicaEntry> {
-let remaining = state.isr.iter().filter(|entry| {
-state.replicas.contains(&entry.id) && image.replica_data(**entry) == ReplicaData::Intact
-});
+fn isr_after_election(
+    image: &ClusterImage,
+    state: &PartitionImage,
+    me: ReplicaEntry,
+    reason: ElectionReason,
+) -> Vec<ReplicaEntry> {
+    let remaining = state.isr.iter().filter(|entry| {
+        state.replicas.contains(&entry.id) && image.replica_data(**entry) == ReplicaData::Intact
+    });
 
-match reason {
-ElectionReason::InSync => remaining.copied().collect(),
-ElectionReason::Eligible => remaining.chain(state.elr.iter().filter(|entry| entry.id == me.id)).copied().collect(),
-ElectionReason::LastKnownLeader | ElectionReason::Unclean => vec![me],
-}
+    match reason {
+        ElectionReason::InSync => remaining.copied().collect(),
+        ElectionReason::Eligible => {
+            remaining.chain(state.elr.iter().filter(|entry| entry.id == me.id)).copied().collect()
+        }
+        ElectionReason::LastKnownLeader | ElectionReason::Unclean => vec![me],
+    }
 }
 
 const fn describe(reason: ElectionReason) -> &'static str {
@@ -231,17 +238,17 @@ fn candidacy(
         return Some((ElectionReason::LastKnownLeader, 0));
     }
 
-// A member that drains or shuts down has all records too: no unclean election while it is registered.
-if !(unclean || mutated(Mutation::U1Unclean)) || members().any(is_available) {
-return None;
-}
+    // A member that drains or shuts down has all records too: no unclean election while it is registered.
+    if !(unclean || mutated(Mutation::U1Unclean)) || members().any(is_available) {
+        return None;
+    }
 
-// The last known leader tries first: it has the most records.
-let tries_first = |id: &BrokerId| {
-last_known == Some(*id) || (last_known != Some(me.id) && more_preferred().any(|other| other == *id))
-};
-let others = state.replicas.iter().filter(|id| **id != me.id && accepts_leadership(image, **id));
-Some((ElectionReason::Unclean, others.filter(|id| tries_first(id)).count()))
+    // The last known leader tries first: it has the most records.
+    let tries_first = |id: &BrokerId| {
+        last_known == Some(*id) || (last_known != Some(me.id) && more_preferred().any(|other| other == *id))
+    };
+    let others = state.replicas.iter().filter(|id| **id != me.id && accepts_leadership(image, **id));
+    Some((ElectionReason::Unclean, others.filter(|id| tries_first(id)).count()))
 }
 
 /// The replica that can take over the leadership from `from` now: in the ISR, registered, accepting leaderships; the first one in

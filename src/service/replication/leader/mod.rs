@@ -253,8 +253,8 @@ impl Leader {
                 // A former member must fetch again before it can join (rule L5): else a follower that hangs would leave and join
                 // repeatedly.
                 follower.log_end = None;
-follower.last_fetch = None;
-follower.caught_up_at = None;
+                follower.last_fetch = None;
+                follower.caught_up_at = None;
                 awaits_fetch |= image.brokers.contains_key(id);
             }
             follower.in_isr = in_isr;

@@ -276,7 +276,7 @@ impl Partition {
         &self,
         end: Offset,
         epoch: LeaderEpoch,
-needs_min_isr: bool,
+        needs_min_isr: bool,
     ) -> Option<Result<(), PartitionError>> {
         // Role and high watermark must belong together: in another epoch, another record may have the same offset (rule L11).
         let assigned = self.assigned.read();
@@ -289,10 +289,10 @@ needs_min_isr: bool,
         if self.log.high_watermark() < end {
             return None;
         }
-if needs_min_isr && !self.has_min_isr() {
-return Some(Err(PartitionError::NotEnoughReplicasAfterAppend { partition: self.name.clone() }));
-}
-Some(Ok(()))
+        if needs_min_isr && !self.has_min_isr() {
+            return Some(Err(PartitionError::NotEnoughReplicasAfterAppend { partition: self.name.clone() }));
+        }
+        Some(Ok(()))
     }
 
     /// Waits until all registered replicas have deleted the records before `before`, at most for `timeout`. Returns their lowest log start;
@@ -350,7 +350,7 @@ Some(Ok(()))
         if !leader.has_in_isr(from.id) && follower::begins_too_late(position, start) {
             return Err(ReadError::OffsetOutOfRange { offset: position.offset.get(), start, end }.into());
         }
-if current_leader_epoch.is_none() && !mutated(Mutation::L8NoEpochCheck) {
+        if current_leader_epoch.is_none() && !mutated(Mutation::L8NoEpochCheck) {
             // Without an epoch the request may belong to another one (rule L3): it gets records, but its position is not counted.
             return Ok(None);
         }

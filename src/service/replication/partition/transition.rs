@@ -116,9 +116,9 @@ impl Partition {
         loop {
             // After its time limit the client sends the batch again, so it must not be stored then.
             let left = acks.role_timeout.checked_sub(self.clock.elapsed().saturating_sub(arrived));
-            let Some(left) = left else { return Err(self.role_not_ready()) };
+            let Some(left) = left else { return Err(self.role_not_ready().into()) };
             if permit.follows_failure() {
-                return Err(self.role_not_ready());
+                return Err(self.role_not_ready().into());
             }
             self.ready_before(tokio::time::Instant::now() + left).await?;
             let options = confirm().await?;

@@ -101,8 +101,8 @@ impl World {
         self.revision += 1;
         let broker = Arc::make_mut(self.image.brokers.get_mut(&BrokerId(raw)).unwrap());
         broker.draining = draining;
-broker.stopping = stopping;
-broker.mod_revision = self.revision;
+        broker.stopping = stopping;
+        broker.mod_revision = self.revision;
     }
 
     /// The broker and its current broker epoch.

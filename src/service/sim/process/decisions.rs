@@ -147,7 +147,7 @@ impl Process {
         context: &mut Context<'_>,
     ) {
         self.departing.remove(&partition);
-        let confirmed = matches!(response, EtcdResponse::TxnOutcome(TxnOutcome::Applied { .. }));
+        let confirmed = matches!(response, EtcdResponse::Outcome(TxnOutcome::Applied { .. }));
         let state = self.image.partition(topic_id(), partition);
         if confirmed
             && state.is_some_and(|state| state.partition_epoch == epoch)
@@ -234,10 +234,10 @@ impl Process {
         context: &mut Context<'_>,
     ) {
         let outcome = match response {
-            EtcdResponse::TxnOutcome(TxnOutcome::Applied { revision }) => {
+            EtcdResponse::Outcome(TxnOutcome::Applied { revision }) => {
                 PartitionOutcome::Written(PartitionEpoch(revision))
             }
-            EtcdResponse::TxnOutcome(TxnOutcome::Rejected { found, .. }) => {
+            EtcdResponse::Outcome(TxnOutcome::Rejected { found, .. }) => {
                 let standing = pack
                     .extract_if(.., |(change, _)| !has_failed_guard(keys(), change, &found))
                     .collect::<Vec<_>>();

@@ -462,7 +462,7 @@ impl Process {
     /// Sets the position of the watch and the etcd that it belongs to.
     pub fn watches(&mut self, cursor: usize, generation: u64) {
         self.cursor = Some(cursor);
-self.generation = generation;
+        self.generation = generation;
     }
 
     /// Applies events of the watch.

@@ -27,7 +27,7 @@ impl Process {
         disk.lease = lease;
         if mutated(Mutation::B2ProofEarly) {
             disk.precondition = disk.precondition.map(|(_, epoch)| (self.boot, epoch));
-disk.error = false;
+            disk.error = false;
         }
         let stopping = self.stop.as_ref().is_some_and(Stop::is_stopping);
         let value = self.live_value(self.draining || self.stop.is_some(), stopping);
@@ -53,7 +53,7 @@ disk.error = false;
     ) {
         let now = context.now;
         match response {
-            EtcdResponse::TxnOutcome(TxnOutcome::Applied { revision }) => {
+            EtcdResponse::Outcome(TxnOutcome::Applied { revision }) => {
                 let epoch = BrokerEpoch(revision);
                 self.deadline = sent + TTL - MARGIN;
                 self.suspicions = 0;
@@ -69,7 +69,7 @@ disk.error = false;
                 disk.error = false;
                 self.data_may_be_lost = false;
             }
-            EtcdResponse::TxnOutcome(TxnOutcome::Rejected { found, .. }) => {
+            EtcdResponse::Outcome(TxnOutcome::Rejected { found, .. }) => {
                 self.session = Session::Away { next_at: now + TICK };
                 let live = keys().bytes(&Key::BrokerLive(self.id));
                 let Some(holder) = found.into_iter().find(|stored| stored.key == live) else { return };

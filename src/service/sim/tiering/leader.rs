@@ -188,9 +188,9 @@ impl Leader {
         }
         for _ in 0..3 {
             let missing = fence.missing().map(|(remote_segment, _)| remote_segment);
-            let Some(offsets) =
-                self.plan(fence.wanted(), |planner| planner.next_remote_segment(&self.shared.store_config, missing))
-            else {
+            let Some(offsets) = self.plan(fence.wanted(), |planner| {
+                planner.next_remote_segment(&self.shared.store_config, missing)
+            }) else {
                 return;
             };
             if self.upload(fence, offsets).await.is_err() {
@@ -207,9 +207,12 @@ impl Leader {
         }
         let last_crc = self.log.borrow().batch_before(index(end)).map(|batch| batch.crc);
         let largest_timestamp = records.last().unwrap().timestamp;
-        let meta =
-            RemoteSegmentMeta::new(vec![Block { end, largest_timestamp, ..Block::default() }], Vec::new(), None)
-                .encode();
+        let meta = RemoteSegmentMeta::new(
+            vec![Block { end, largest_timestamp, ..Block::default() }],
+            Vec::new(),
+            None,
+        )
+        .encode();
         let remote_segment = RemoteSegment {
             start,
             end,
@@ -221,7 +224,9 @@ impl Leader {
         };
 
         let store = &self.shared.store;
-        store.put(&remote_segment.log_name(PREFIX), records.iter().map(|record| record.epoch).collect()).await?;
+        store
+            .put(&remote_segment.log_name(PREFIX), records.iter().map(|record| record.epoch).collect())
+            .await?;
         store.put(&remote_segment.meta_name(PREFIX), meta.into()).await?;
 
         self.shared.counters.borrow_mut().uploaded_again += u64::from(start < fence.wanted().end);
@@ -240,7 +245,10 @@ impl Leader {
         let Some(end) = fence.verify(store, start..due_end).await.ok().filter(|end| *end > start) else {
             return;
         };
-        let evicted = confirmed.remote_segments_from(start).iter().take_while(|remote_segment| remote_segment.end <= end);
+        let evicted = confirmed
+            .remote_segments_from(start)
+            .iter()
+            .take_while(|remote_segment| remote_segment.end <= end);
         for (name, _) in evicted.flat_map(|remote_segment| remote_segment.objects(PREFIX)) {
             let is_lost = vanished_before.contains_key(&name) && store.vanished.borrow().contains_key(&name);
             assert!(!is_lost, "the last copy of {name} is evicted");

@@ -142,10 +142,9 @@ impl World {
     fn bring_evicted_remote_segments_back(&self) {
         let leader = self.leader();
         let Some(manifest) = leader.manifest.borrow().clone() else { return };
-        let evicted = manifest
-            .remote_segments
-            .iter()
-            .filter(|remote_segment| index(manifest.offsets_of(remote_segment).start) < leader.log.borrow().start);
+        let evicted = manifest.remote_segments.iter().filter(|remote_segment| {
+            index(manifest.offsets_of(remote_segment).start) < leader.log.borrow().start
+        });
         for (name, _) in evicted.flat_map(|remote_segment| remote_segment.objects(PREFIX)) {
             self.shared.store.bring_back(&name);
         }
@@ -242,8 +241,11 @@ impl World {
         let Some(manifest) = manifest else { return };
         let mut next = expired_end;
         for remote_segment in &manifest.remote_segments {
-            let object =
-                self.shared.store.written(&remote_segment.log_name(PREFIX)).expect("a listed remote segment is deleted");
+            let object = self
+                .shared
+                .store
+                .written(&remote_segment.log_name(PREFIX))
+                .expect("a listed remote segment is deleted");
             let first = index(remote_segment.start);
             if index(remote_segment.end) > expired_end {
                 assert_eq!(first.max(expired_end), next, "remote segments overlap or have a gap");
@@ -277,8 +279,12 @@ impl World {
         let manifest = self.leader().manifest.borrow().clone().expect("the last leader has no manifest");
         assert_eq!(self.leader().log.borrow().start, self.acknowledged.len(), "old records stay on the disk");
 
-        let listed =
-            manifest.remote_segments.iter().flat_map(|remote_segment| remote_segment.objects(PREFIX)).map(|(name, _)| name).collect();
+        let listed = manifest
+            .remote_segments
+            .iter()
+            .flat_map(|remote_segment| remote_segment.objects(PREFIX))
+            .map(|(name, _)| name)
+            .collect();
         let mut objects = self.shared.store.names(&format!("{PREFIX}/pieces"));
         let bases = objects.extract_if(.., |name| name.ends_with(".base")).count();
         assert_eq!(objects, listed, "orphans stay, or a remote segment is not uploaded again");
@@ -313,7 +319,10 @@ impl World {
             self.tasks.retain_mut(|task| task.now_or_never().is_none());
         }
 
-        for remote_segment in remote_segments.iter().filter(|remote_segment| index(remote_segment.end) > self.shared.expired_end.get()) {
+        for remote_segment in remote_segments
+            .iter()
+            .filter(|remote_segment| index(remote_segment.end) > self.shared.expired_end.get())
+        {
             assert!(
                 self.shared.store.written(&remote_segment.log_name(PREFIX)).is_some(),
                 "remote segments without a manifest are deleted"

@@ -215,7 +215,7 @@ impl Client {
                 *self.sequences.entry(partition).or_default() += 1;
             }
             self.refusals = 0;
-self.timeouts = 0;
+            self.timeouts = 0;
             return NextAction::GoOn;
         }
         if is_retriable(code) {
@@ -238,7 +238,7 @@ self.timeouts = 0;
     /// Aborts the transaction. If it does not end, the producer continues with another epoch, and only an instance that does not get one ends.
     fn gives_up(&mut self) -> NextAction {
         self.refusals = 0;
-self.timeouts = 0;
+        self.timeouts = 0;
         let resume = Step::Init { resumes: true };
         self.steps = match self.steps.front() {
             Some(Step::Init { .. }) | None => {

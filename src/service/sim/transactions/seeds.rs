@@ -55,7 +55,7 @@ fn world_of(seed: u64) -> World {
         // Markers of replaced coordinators arrive late, and the transactions of a producer share an epoch.
         world.network.weather = FaultRates { late: 25, lost: 0, repeated: 0 };
         world.fragile = 25;
-world.has_old_clients_only = true;
+        world.has_old_clients_only = true;
         return world;
     }
     let places = [

@@ -291,7 +291,7 @@ impl Reader<'_> {
                 return bad(format!("segment {base} is damaged at position {}: {why}", found.end.position));
             }
             tail.end_offset = found.end.offset.max(base);
-tail.epoch = found.epoch;
+            tail.epoch = found.epoch;
             if bases.get(at + 1).is_some_and(|next| found.end.offset > *next) {
                 return bad(format!(
                     "segment {base} ends at offset {}, after the next one begins",

@@ -194,7 +194,7 @@ impl LogDirs {
             .max(housekeeping::ROUND)
     }
 
-    /// Deletes the renamed strays whose directory and topic id provide `is_meant`. Returns the partition number and the pending result of each
+    /// Deletes the renamed strays whose directory and topic id satisfy `is_meant`. Returns the partition number and the pending result of each
     /// deletion.
     pub fn delete_renamed(
         &self,

@@ -84,7 +84,7 @@ impl Writer {
         }
         match self.producers.admit(&batch.header, batch.body(), epoch, options) {
             Ok(None) => {}
-Ok(Some(stored)) => return AppendAttempt::Done(Ok(info_of_duplicate(log, stored, config))),
+            Ok(Some(stored)) => return AppendAttempt::Done(Ok(info_of_duplicate(log, stored, config))),
             Err(error) => return AppendAttempt::Done(Err(error)),
         }
 
@@ -96,13 +96,15 @@ Ok(Some(stored)) => return AppendAttempt::Done(Ok(info_of_duplicate(log, stored,
 
         batch.header.partition_leader_epoch = epoch.get();
         let head = batch.header.to_bytes();
-        AppendAttempt::Done(self.write(log, &batch.header, &head, batch.body(), config).map(|()| AppendInfo {
-            first_offset: offset(batch.header.base_offset),
-            last_offset: offset(batch.header.last_offset()),
-            log_append_time_ms: batch.log_append_time,
-            log_start_offset: log.log_start_offset(),
-            size_bytes: size,
-            duplicate: false,
+        AppendAttempt::Done(self.write(log, &batch.header, &head, batch.body(), config).map(|()| {
+            AppendInfo {
+                first_offset: offset(batch.header.base_offset),
+                last_offset: offset(batch.header.last_offset()),
+                log_append_time_ms: batch.log_append_time,
+                log_start_offset: log.log_start_offset(),
+                size_bytes: size,
+                duplicate: false,
+            }
         }))
     }
 
@@ -195,19 +197,19 @@ Ok(Some(stored)) => return AppendAttempt::Done(Ok(info_of_duplicate(log, stored,
             return false;
         }
 
-let is_full = self.end.position as usize + size > config.segment_bytes as usize;
-let age_ms = match self.end.first_timestamp {
-Some(first) if first >= 0 => header.max_timestamp.saturating_sub(first),
-_ => now.saturating_sub(self.created_ms),
-};
-let is_old = age_ms > config.roll_ms().saturating_sub(self.jitter_ms);
-let index_bytes_max = config.segment_index_bytes as usize;
-let has_full_index = self.end.index_entries as usize >= index_bytes_max / index::OFFSET_ENTRY_BYTES
-|| self.end.time_entries as usize >= index_bytes_max / index::TIME_ENTRY_BYTES;
-// An index stores offsets relative to the segment's base, in 32 bits.
-let is_beyond_index = header.last_offset() - self.segment.base_offset() > i64::from(i32::MAX);
+        let is_full = self.end.position as usize + size > config.segment_bytes as usize;
+        let age_ms = match self.end.first_timestamp {
+            Some(first) if first >= 0 => header.max_timestamp.saturating_sub(first),
+            _ => now.saturating_sub(self.created_ms),
+        };
+        let is_old = age_ms > config.roll_ms().saturating_sub(self.jitter_ms);
+        let index_bytes_max = config.segment_index_bytes as usize;
+        let has_full_index = self.end.index_entries as usize >= index_bytes_max / index::OFFSET_ENTRY_BYTES
+            || self.end.time_entries as usize >= index_bytes_max / index::TIME_ENTRY_BYTES;
+        // An index stores offsets relative to the segment's base, in 32 bits.
+        let is_beyond_index = header.last_offset() - self.segment.base_offset() > i64::from(i32::MAX);
 
-is_full || is_old || has_full_index || is_beyond_index
+        is_full || is_old || has_full_index || is_beyond_index
     }
 
     /// Rolls or extends the active segment, if the batch does not fit. Waits for the disk then.
@@ -345,7 +347,6 @@ pub(in crate::log) fn jitter_ms(config: &TopicConfig) -> Millis {
 }
 
 fn info_of_duplicate(log: &Log, stored: Batch, config: &TopicConfig) -> AppendInfo {
-
     AppendInfo {
         first_offset: offset(stored.first_offset()),
         last_offset: offset(stored.last_offset),

@@ -336,7 +336,6 @@ impl Segment {
         }
         Err(BlockingIo::Pages(Arc::clone(self), range))
     }
-
 }
 
 fn pack(relative_offset: i64, position: u32) -> u64 {

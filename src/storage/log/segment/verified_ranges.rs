@@ -70,7 +70,9 @@ impl Segment {
         let damage = Arc::new(damage);
         let is_earlier =
             |known: &Option<Arc<Damage>>| known.as_ref().is_none_or(|known| damage.position < known.position);
-        let before = self.damage.rcu(|known| if is_earlier(known) { Some(Arc::clone(&damage)) } else { known.clone() });
+        let before = self
+            .damage
+            .rcu(|known| if is_earlier(known) { Some(Arc::clone(&damage)) } else { known.clone() });
         is_earlier(&before)
     }
 

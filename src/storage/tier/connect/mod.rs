@@ -23,7 +23,7 @@ use object_store::prefix::PrefixStore;
 use object_store::{BackoffConfig, ClientOptions, ObjectStore, RetryConfig};
 
 use self::credentials::Entries;
-use self::error::{SetupError, CredentialsError};
+use self::error::{CredentialsError, SetupError};
 use self::lifecycle::LifecycleReader;
 use crate::config::StoreConfig;
 use crate::config::url::{Url, is_name};

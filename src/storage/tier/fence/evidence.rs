@@ -9,8 +9,8 @@ use super::Fence;
 use super::read::{list_remote_segments, manifest_name, read};
 use crate::tier::error::{TierError, TierResult};
 use crate::tier::manifest::{Manifest, RemoteSegment, Version};
-use crate::tier::remote_segment::RemoteSegmentMeta;
 use crate::tier::plan::{self, Planner};
+use crate::tier::remote_segment::RemoteSegmentMeta;
 use crate::tier::store::{Bucket, Sizes};
 use crate::types::Offset;
 use crate::types::mutation::{Mutation, mutated};
@@ -56,10 +56,15 @@ impl Fence {
     }
 
     /// Stands for the remote segments in a `gap`, which a lost manifest may have listed, with the age of the last one.
-    async fn last_unlisted(&self, bucket: &impl Bucket, gap: Range<Offset>) -> TierResult<Option<RemoteSegment>> {
+    async fn last_unlisted(
+        &self,
+        bucket: &impl Bucket,
+        gap: Range<Offset>,
+    ) -> TierResult<Option<RemoteSegment>> {
         let name_at = |offset| RemoteSegment::names_from(&self.prefix, offset);
         let is_own_index = |name: &&String| {
-            name.ends_with(".meta") && Version::of_remote_segment(name).is_some_and(|version| self.may_delete(version))
+            name.ends_with(".meta")
+                && Version::of_remote_segment(name).is_some_and(|version| self.may_delete(version))
         };
 
         let listed = list_remote_segments(bucket, &self.prefix).await?;
@@ -79,9 +84,15 @@ impl Fence {
         }
 
         let Some(manifest) = self.confirmed().cloned() else { return Ok(offsets.start) };
-        let is_due = |remote_segment: &&RemoteSegment| remote_segment.end <= offsets.end && !self.missing.contains_key(&remote_segment.version);
-        let due: Vec<&RemoteSegment> =
-            manifest.remote_segments_from(offsets.start).iter().take_while(is_due).take(VERIFIED_MAX).collect();
+        let is_due = |remote_segment: &&RemoteSegment| {
+            remote_segment.end <= offsets.end && !self.missing.contains_key(&remote_segment.version)
+        };
+        let due: Vec<&RemoteSegment> = manifest
+            .remote_segments_from(offsets.start)
+            .iter()
+            .take_while(is_due)
+            .take(VERIFIED_MAX)
+            .collect();
         if due.is_empty() {
             return Ok(offsets.start);
         }
@@ -128,7 +139,11 @@ impl Fence {
         Ok(())
     }
 
-    async fn verify_remote_segment(&mut self, bucket: &impl Bucket, remote_segment: &RemoteSegment) -> TierResult {
+    async fn verify_remote_segment(
+        &mut self,
+        bucket: &impl Bucket,
+        remote_segment: &RemoteSegment,
+    ) -> TierResult {
         for (name, size) in remote_segment.objects(&self.prefix) {
             if bucket.size_of(&name).await? != Some(size) {
                 self.request_listing();
@@ -145,7 +160,9 @@ impl Fence {
     /// The remote segments that the last listing has not shown whole, each with the object that it lacked.
     pub fn missing(&self) -> impl Iterator<Item = (&RemoteSegment, &String)> {
         let missing =
-            self.wanted.remote_segments.iter().filter_map(|remote_segment| Some((remote_segment, self.missing.get(&remote_segment.version)?)));
+            self.wanted.remote_segments.iter().filter_map(|remote_segment| {
+                Some((remote_segment, self.missing.get(&remote_segment.version)?))
+            });
         missing.take(self.missing.len())
     }
 
@@ -155,7 +172,9 @@ impl Fence {
         // A wrong bucket would lack everything.
         bucket.check().await?;
 
-        let missing = |remote_segment: &RemoteSegment| Some((remote_segment.version, remote_segment.missing_object(&self.prefix, &listed)?));
+        let missing = |remote_segment: &RemoteSegment| {
+            Some((remote_segment.version, remote_segment.missing_object(&self.prefix, &listed)?))
+        };
         self.missing = self.wanted.remote_segments.iter().filter_map(missing).collect();
         Ok(listed)
     }
@@ -181,7 +200,8 @@ impl Fence {
 
     fn discard_orphans(&mut self, listed: Sizes) {
         let bases = self.base_of(&self.wanted).into_iter().chain(self.earlier_base.clone());
-        let mut needed: BTreeSet<Version> = bases.filter_map(|name| Version::of_remote_segment(&name)).collect();
+        let mut needed: BTreeSet<Version> =
+            bases.filter_map(|name| Version::of_remote_segment(&name)).collect();
         needed.extend(self.wanted.remote_segments.iter().map(|remote_segment| remote_segment.version));
         needed.extend(self.uploading);
 

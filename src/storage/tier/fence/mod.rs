@@ -186,7 +186,9 @@ impl Fence {
     /// Puts `remote_segment` in the place of a gap, or of the remote segment that has its first offset. If that one is longer, its rest is missing.
     pub(super) fn replace(&mut self, remote_segment: RemoteSegment) {
         let manifest = Arc::make_mut(&mut self.wanted);
-        manifest.remote_segments.retain(|old| old.end <= remote_segment.start || remote_segment.end < old.end);
+        manifest
+            .remote_segments
+            .retain(|old| old.end <= remote_segment.start || remote_segment.end < old.end);
         let index = manifest.remote_segments.partition_point(|old| old.end <= remote_segment.start);
         if let Some(next) = manifest.remote_segments.get_mut(index) {
             next.start = next.start.max(remote_segment.end);
@@ -217,8 +219,11 @@ impl Fence {
             self.garbage.push(format!("{}/{expired}", self.prefix));
             self.garbage.extend(self.earlier_base.take());
         }
-        for remote_segment in manifest.remote_segments.extract_if(.., |remote_segment| remote_segment.end <= start) {
-            self.garbage.extend([remote_segment.log_name(&self.prefix), remote_segment.meta_name(&self.prefix)]);
+        for remote_segment in
+            manifest.remote_segments.extract_if(.., |remote_segment| remote_segment.end <= start)
+        {
+            self.garbage
+                .extend([remote_segment.log_name(&self.prefix), remote_segment.meta_name(&self.prefix)]);
         }
     }
 

@@ -97,8 +97,14 @@ impl TierLeader {
         Ok(later.map(|block| block.largest_timestamp).fold(first, Millis::max))
     }
 
-    async fn index_of(&self, remote_segment: &RemoteSegment, from: Offset) -> TierResult<Arc<RemoteSegmentMeta>> {
-        self.wait(|| self.meta(remote_segment, Need::Now)).await.map_err(|error| self.unreadable(from, remote_segment, error))
+    async fn index_of(
+        &self,
+        remote_segment: &RemoteSegment,
+        from: Offset,
+    ) -> TierResult<Arc<RemoteSegmentMeta>> {
+        self.wait(|| self.meta(remote_segment, Need::Now))
+            .await
+            .map_err(|error| self.unreadable(from, remote_segment, error))
     }
 
     /// As [`find_in_batch`], for the block with the offset `from`.
@@ -129,5 +135,10 @@ impl TierLeader {
 
 /// The remote segments with some of `offsets`, which only the bucket has.
 fn evicted(remote_segments: &[RemoteSegment], offsets: Range<Offset>) -> &[RemoteSegment] {
-    remote_segments.split_at(remote_segments.partition_point(|remote_segment| remote_segment.start.max(offsets.start) < offsets.end)).0
+    remote_segments
+        .split_at(
+            remote_segments
+                .partition_point(|remote_segment| remote_segment.start.max(offsets.start) < offsets.end),
+        )
+        .0
 }

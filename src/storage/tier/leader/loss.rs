@@ -29,10 +29,13 @@ impl TierLeader {
     /// The remote segment that a read has found missing or damaged, unless it was deleted or replaced since.
     pub(super) fn damaged_remote_segment(&self) -> Option<(RemoteSegment, Loss)> {
         let read = self.status.lock().failed_read.clone().filter(|read| read.failure.error.is_loss())?;
-        let manifest = self
-            .manifest()
-            .filter(|manifest| manifest.remote_segments_from(read.offset).first() == Some(&read.remote_segment))?;
-        Some((read.remote_segment, Loss { offsets: manifest.offsets_of(&read.remote_segment), error: read.failure.error }))
+        let manifest = self.manifest().filter(|manifest| {
+            manifest.remote_segments_from(read.offset).first() == Some(&read.remote_segment)
+        })?;
+        Some((
+            read.remote_segment,
+            Loss { offsets: manifest.offsets_of(&read.remote_segment), error: read.failure.error },
+        ))
     }
 
     /// Keeps the first missing remote segments that are evicted, or the first gap, for health.
@@ -104,7 +107,8 @@ impl TierLeader {
                 .log
                 .permit(reason.clone(), remote_segment.start.get()..remote_segment.end.get())
                 .map_err(ReadError::from)?;
-            salvage::replace(store, &mut fence, &permit, remote_segment, self.storage.clock.latest_ms()).await?;
+            salvage::replace(store, &mut fence, &permit, remote_segment, self.storage.clock.latest_ms())
+                .await?;
         }
 
         self.commit(&mut fence).await?;
@@ -116,9 +120,12 @@ impl TierLeader {
     /// The evicted remote segments that are missing or damaged. A gap counts as a remote segment without objects.
     fn lost_remote_segments(&self, fence: &Fence, local_start: Offset) -> Vec<RemoteSegment> {
         let manifest = fence.wanted();
-        let mut lost: Vec<RemoteSegment> = fence.missing().map(|(remote_segment, _)| *remote_segment).collect();
+        let mut lost: Vec<RemoteSegment> =
+            fence.missing().map(|(remote_segment, _)| *remote_segment).collect();
         let damaged = self.damaged_remote_segment().map(|(remote_segment, _)| remote_segment);
-        lost.extend(damaged.filter(|remote_segment| !lost.contains(remote_segment) && manifest.remote_segments.contains(remote_segment)));
+        lost.extend(damaged.filter(|remote_segment| {
+            !lost.contains(remote_segment) && manifest.remote_segments.contains(remote_segment)
+        }));
 
         // Without remote segments, the partition begins with its log.
         if !manifest.remote_segments.is_empty() {

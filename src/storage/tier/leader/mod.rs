@@ -235,9 +235,9 @@ impl TierLeader {
                 let began = leader.storage.clock.elapsed();
                 let mut fence = leader.fence.lock().await;
                 let Err(error) = fence.find_missing(&leader.storage.store).await else {
-                    return fence
-                        .missing()
-                        .all(|(remote_segment, _)| remote_segment.end <= offsets.start || offsets.end <= remote_segment.start);
+                    return fence.missing().all(|(remote_segment, _)| {
+                        remote_segment.end <= offsets.start || offsets.end <= remote_segment.start
+                    });
                 };
 
                 drop(fence);

@@ -12,8 +12,8 @@ use crate::protocol::records::batch;
 use crate::tier::cache::{Key, Need};
 use crate::tier::error::{TierError, TierResult};
 use crate::tier::manifest::{Manifest, RemoteSegment};
-use crate::tier::remote_segment::{Block, RemoteSegmentMeta};
 use crate::tier::plan;
+use crate::tier::remote_segment::{Block, RemoteSegmentMeta};
 use crate::tier::storage::RemoteStorage;
 use crate::tier::store::Bucket as _;
 use crate::types::Offset;
@@ -64,8 +64,8 @@ impl TierLeader {
         let local_start = self.log.log_start_offset();
         let manifest = self.manifest().ok_or(TierError::ManifestUnknown)?;
         let remote_segment = &self.remote_segment_with(&manifest, offset, local_start)?;
-        let meta =
-            ready!(self.meta(remote_segment, Need::Now)).map_err(|error| self.unreadable(offset, remote_segment, error))?;
+        let meta = ready!(self.meta(remote_segment, Need::Now))
+            .map_err(|error| self.unreadable(offset, remote_segment, error))?;
 
         let block = meta.blocks_from(offset).first().copied();
         let block = block.ok_or_else(|| TierError::Damaged(remote_segment.meta_name(&self.prefix)))?;
@@ -73,12 +73,21 @@ impl TierLeader {
         let batches = ready!(self.block(key.clone(), block, Need::Now))
             .map_err(|error| self.unreadable(offset, remote_segment, error))?;
 
-        let start =
-            meta.blocks.iter().map(|earlier| earlier.end).rfind(|end| *end <= offset).unwrap_or(remote_segment.start);
+        let start = meta
+            .blocks
+            .iter()
+            .map(|earlier| earlier.end)
+            .rfind(|end| *end <= offset)
+            .unwrap_or(remote_segment.start);
         Poll::Ready(Ok(Loaded { key, batches, meta, offsets: start..block.end }))
     }
 
-    fn remote_segment_with(&self, manifest: &Manifest, offset: Offset, local_start: Offset) -> TierResult<RemoteSegment> {
+    fn remote_segment_with(
+        &self,
+        manifest: &Manifest,
+        offset: Offset,
+        local_start: Offset,
+    ) -> TierResult<RemoteSegment> {
         if let Some(start) = plan::start(Some(manifest), local_start).filter(|start| offset < *start) {
             let end = self.log.log_end_offset();
             return Err(ReadError::OffsetOutOfRange { offset: offset.get(), start, end }.into());
@@ -94,10 +103,18 @@ impl TierLeader {
         let Some(manifest) = self.manifest() else { return };
         let mut left = 1 + self.ahead.lock().blocks_after(from);
         let local_start = self.log.log_start_offset();
-        for remote_segment in manifest.remote_segments_from(from).iter().take_while(|remote_segment| remote_segment.start < local_start) {
+        for remote_segment in manifest
+            .remote_segments_from(from)
+            .iter()
+            .take_while(|remote_segment| remote_segment.start < local_start)
+        {
             if let Poll::Ready(Ok(meta)) = self.meta(remote_segment, Need::Ahead) {
                 for block in meta.blocks_from(from).iter().take(left) {
-                    let _ = self.block((remote_segment.log_name(&self.prefix), block.position), *block, Need::Ahead);
+                    let _ = self.block(
+                        (remote_segment.log_name(&self.prefix), block.position),
+                        *block,
+                        Need::Ahead,
+                    );
                     left -= 1;
                 }
             } else {
@@ -109,7 +126,11 @@ impl TierLeader {
         }
     }
 
-    pub(super) fn meta(&self, remote_segment: &RemoteSegment, need: Need) -> Poll<TierResult<Arc<RemoteSegmentMeta>>> {
+    pub(super) fn meta(
+        &self,
+        remote_segment: &RemoteSegment,
+        need: Need,
+    ) -> Poll<TierResult<Arc<RemoteSegmentMeta>>> {
         let name = remote_segment.meta_name(&self.prefix);
         self.storage.metas.get((name.clone(), 0), remote_segment.meta_bytes, need, &self.wake, || {
             let storage = Arc::clone(&self.storage);
@@ -127,12 +148,20 @@ impl TierLeader {
     }
 
     /// Keeps the first offset that cannot be read for health.
-    pub(super) fn unreadable(&self, offset: Offset, remote_segment: &RemoteSegment, error: TierError) -> TierError {
+    pub(super) fn unreadable(
+        &self,
+        offset: Offset,
+        remote_segment: &RemoteSegment,
+        error: TierError,
+    ) -> TierError {
         let known = &mut self.status.lock().failed_read;
         if known.as_ref().is_none_or(|first| offset <= first.offset) {
             let since = known.as_ref().map_or(self.storage.clock.elapsed(), |first| first.failure.since);
-            *known =
-                Some(FailedRead { offset, remote_segment: *remote_segment, failure: TierFailure { error: error.clone(), since } });
+            *known = Some(FailedRead {
+                offset,
+                remote_segment: *remote_segment,
+                failure: TierFailure { error: error.clone(), since },
+            });
         }
         error
     }

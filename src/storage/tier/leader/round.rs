@@ -13,9 +13,9 @@ use crate::log::{ReadError, RemovalReason};
 use crate::tier::error::{TierError, TierResult};
 use crate::tier::fence::{Fence, newest_manifest};
 use crate::tier::manifest::Manifest;
-use crate::tier::remote_segment_writer::RemoteSegmentWriter;
 use crate::tier::plan::Arrivals;
 use crate::tier::plan::{Comparison, Local, Planner};
+use crate::tier::remote_segment_writer::RemoteSegmentWriter;
 use crate::tier::store::Bucket as _;
 use crate::types::Offset;
 
@@ -204,8 +204,10 @@ impl Rounds<'_> {
     async fn next_remote_segment(&mut self) -> TierResult<Option<Range<Offset>>> {
         let store = self.leader.storage.store.config();
         let fence = self.leader.fence.lock().await;
-        let next =
-            self.planner(fence.wanted()).await?.next_remote_segment(store, fence.missing().map(|(remote_segment, _)| remote_segment));
+        let next = self
+            .planner(fence.wanted())
+            .await?
+            .next_remote_segment(store, fence.missing().map(|(remote_segment, _)| remote_segment));
         drop(fence);
 
         if let Some(writer) = self.interrupted.take_if(|writer| Some(&writer.offsets) != next.as_ref()) {
@@ -316,8 +318,9 @@ impl Rounds<'_> {
         status.uncopied_since_ms = self.local.arrivals.oldest_ms();
         let sealed = self.local.uncopied.iter().rfind(|segment| segment.is_sealed);
         let earlier = status.backlog.filter(|backlog| backlog.end > uncopied_from);
-        status.backlog =
-            sealed.map(|sealed| earlier.unwrap_or(super::Backlog { end: sealed.end, since: self.leader.storage.clock.elapsed() }));
+        status.backlog = sealed.map(|sealed| {
+            earlier.unwrap_or(super::Backlog { end: sealed.end, since: self.leader.storage.clock.elapsed() })
+        });
     }
 }
 
@@ -339,7 +342,8 @@ impl TierLeader {
     async fn clean_up(&self) -> TierResult {
         let store = &self.storage.store;
         let mut fence = self.fence.lock().await;
-        if self.damaged_remote_segment().is_some_and(|(_, loss)| matches!(loss.error, TierError::Missing(_))) {
+        if self.damaged_remote_segment().is_some_and(|(_, loss)| matches!(loss.error, TierError::Missing(_)))
+        {
             fence.request_listing();
         }
 

@@ -85,8 +85,13 @@ pub async fn run(args: DrainArgs) -> Outcome {
             if drained.waiting == 0 {
                 return Ok(());
             }
-            if replicas && !has_named_leaderless && let Some(partition) = first_leaderless(metadata, broker) {
-                message!("{partition} has no leader, so its replica cannot be copied: see `ketcd why {partition}`");
+            if replicas
+                && !has_named_leaderless
+                && let Some(partition) = first_leaderless(metadata, broker)
+            {
+                message!(
+                    "{partition} has no leader, so its replica cannot be copied: see `ketcd why {partition}`"
+                );
                 has_named_leaderless = true;
             }
 
@@ -133,7 +138,8 @@ fn drain_status(metadata: &MetadataResponse, broker: i32, replicas: bool) -> Dra
 fn first_leaderless(metadata: &MetadataResponse, broker: i32) -> Option<String> {
     metadata.topics.iter().find_map(|topic| {
         let mut leaderless = topic.partitions.iter().filter(|partition| partition.leader_id.0 < 0);
-        let partition = leaderless.find(|partition| partition.replica_nodes.iter().any(|id| id.0 == broker))?;
+        let partition =
+            leaderless.find(|partition| partition.replica_nodes.iter().any(|id| id.0 == broker))?;
         Some(format!("{}-{}", name_of(topic), partition.partition_index))
     })
 }

@@ -66,7 +66,7 @@ pub async fn folder_of(cluster: &mut Cluster) -> Option<String> {
 pub async fn check(report: &mut Report, config: StoreConfig, cluster: Option<&mut Cluster>) -> Option<()> {
     let url = config.url.clone().unwrap_or_default();
     let connected = connect(&config, &Checksums::Sent).map(|_| (Probe(Store::new(config)), url));
-    let probe = report.note("store", connected.map_err(Error::failure))?;
+    let probe = report.note("store", connected.map_err(|error| Error::failure(error.to_string())))?;
     let outcome = try_calls(report, &probe, cluster).await;
 
     // They may explain a failure.

@@ -321,7 +321,9 @@ pub fn start_error(error: &anyhow::Error) -> Error {
     if let Some(server) = error.downcast_ref::<ServerError>() {
         let ServerError::PortTaken { address, .. } = server else { return config(text) };
         let other_port = address.port().saturating_add(10_000);
-return config(text).help(format!("ketcd dev --port {other_port}")).help("for ketcd broker: change listeners or admin.listen");
+        return config(text)
+            .help(format!("ketcd dev --port {other_port}"))
+            .help("for ketcd broker: change listeners or admin.listen");
     }
     if let Some(embedded) = error.downcast_ref::<StartError>() {
         return match embedded {

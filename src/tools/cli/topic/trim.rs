@@ -87,7 +87,10 @@ async fn plan_trim(
     args: &TrimArgs,
 ) -> Outcome<Requests> {
     let places = before.resolve(cluster, topic, &args.partition).await?;
-    let bytes = UsageQuery { size: true, rate: None }.measure(cluster, std::slice::from_ref(topic)).await.unwrap_or_default();
+    let bytes = UsageQuery { size: true, rate: None }
+        .measure(cluster, std::slice::from_ref(topic))
+        .await
+        .unwrap_or_default();
 
     let mut requests = Requests::new();
     for (index, place) in places {

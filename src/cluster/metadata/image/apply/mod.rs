@@ -317,7 +317,7 @@ impl Builder<'_> {
             Key::BrokerLive(id) => {
                 let mut broker = Record::<BrokerImage>::decode(value)?.value;
                 broker.id = *id;
-broker.epoch = BrokerEpoch(create_revision);
+                broker.epoch = BrokerEpoch(create_revision);
                 broker.mod_revision = mod_revision;
                 image.brokers.insert(*id, Arc::new(broker));
             }

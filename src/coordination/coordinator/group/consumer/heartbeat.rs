@@ -125,7 +125,7 @@ impl ConsumerGroup {
         self.disarm(context, &before.id);
         let mut current = before.current;
         current.epoch = 0;
-current.previous_epoch = 0;
+        current.previous_epoch = 0;
         self.write(context, ConsumerRecord::Member(id.clone(), Some(before.metadata)));
         self.write(context, ConsumerRecord::Target(id.clone(), Some(target)));
         self.write(context, ConsumerRecord::Current(id.clone(), Some(current.value())));

@@ -229,7 +229,9 @@ impl Shard for GroupShard {
                 Err(refused) => share_group_refused(&name, refused),
             }),
             Command::InitializedPartitions(name) => Response::InitializedPartitions(
-                self.share_group(&name).map(|group| Partitions::clone(group.initialized())).unwrap_or_default(),
+                self.share_group(&name)
+                    .map(|group| Partitions::clone(group.initialized()))
+                    .unwrap_or_default(),
             ),
             Command::AlterStartOffsets(request) => match self.alter_start_offsets(context, ticket, request) {
                 Ok(()) => return,

@@ -203,7 +203,9 @@ impl ShareGroup {
     ) -> Result<(), ErrorCode> {
         self.check_idle()?;
         self.change_states(context, |states| {
-            for (topic, indexes) in Arc::make_mut(&mut states.initialized).extract_if(.., |topic, _| is_deleted(topic)) {
+            for (topic, indexes) in
+                Arc::make_mut(&mut states.initialized).extract_if(.., |topic, _| is_deleted(topic))
+            {
                 states.unsettled.entry(topic).or_default().extend(indexes);
             }
         });

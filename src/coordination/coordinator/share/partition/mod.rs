@@ -16,7 +16,7 @@ use rangemap::{RangeMap, RangeSet};
 
 pub use self::acknowledgement::{AcknowledgeType, Acknowledgements, Refused};
 pub use self::acquisition::{Acquisition, LogBatch};
-use super::progress::{Delivery, RecordOutcome, Progress};
+use super::progress::{Delivery, Progress, RecordOutcome};
 use crate::config::DeliveryRules;
 use crate::types::Millis;
 
@@ -76,7 +76,14 @@ pub struct SharePartition {
 impl SharePartition {
     /// A share partition with the stored progress. Its version is 0.
     pub fn new(progress: Progress) -> Self {
-        Self { progress, locks: RangeMap::new(), pauses: RangeMap::new(), rejected: RangeSet::new(), given_up: Vec::new(), version: 0 }
+        Self {
+            progress,
+            locks: RangeMap::new(),
+            pauses: RangeMap::new(),
+            rejected: RangeSet::new(),
+            given_up: Vec::new(),
+            version: 0,
+        }
     }
 
     pub const fn progress(&self) -> &Progress {
@@ -101,7 +108,8 @@ impl SharePartition {
     /// Finishes the records below `offset`, which the log does not have any more. Archiving ones still get their dead letters, and so may
     /// acquired ones.
     pub fn skip_to(&mut self, offset: i64) {
-        let later = |it: Delivery| if it.outcome == RecordOutcome::Archiving { it } else { Delivery::FINISHED };
+        let later =
+            |it: Delivery| if it.outcome == RecordOutcome::Archiving { it } else { Delivery::FINISHED };
         if offset > self.progress.start() {
             self.pauses.remove(-1..offset);
             for offsets in self.locks.gaps(&(0..offset)) {

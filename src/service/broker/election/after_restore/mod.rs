@@ -46,8 +46,8 @@ pub async fn run(restore: Arc<AfterRestore>, stop: CancellationToken) {
     let mut pause = None;
     while let Some(image) = images.next(pause).await {
         restore.accept_older_epochs(&image).await;
-let is_settled = restore.settle_restored(&image).await;
-pause = if is_settled { None } else { Some(PACE) };
+        let is_settled = restore.settle_restored(&image).await;
+        pause = if is_settled { None } else { Some(PACE) };
         images.rest(REST).await;
     }
 }

@@ -9,7 +9,7 @@ use super::AfterRestore;
 use crate::broker::context::partitions::PartitionId;
 use crate::broker::election::by_logs::{add_report, compared_log, restored_log};
 use crate::broker::strays::extent_of;
-use crate::client::reports::{RESTORED_LOGS, RESTORED_REPLICAS, RestoredLog, RestoredLogs, STRAYS, StrayLog};
+use crate::client::reports::{RESTORED_LOGS, RESTORED_REPLICAS, RestoredLog, RestoredLogs, STRAYS};
 use crate::metadata::image::ClusterImage;
 use crate::replication::restored::{ComparedLog, ComparedLogs};
 use crate::replication::{OfflineReason, Partition, Role};
@@ -28,7 +28,9 @@ pub struct LogReports {
 impl LogReports {
     fn add(&mut self, broker: BrokerId, report: RestoredLogs) {
         add_report(&mut self.logs, broker, report.logs);
-if report.is_complete { self.complete.insert(broker, report.unknown); }
+        if report.is_complete {
+            self.complete.insert(broker, report.unknown);
+        }
     }
 
     /// What the brokers report about one partition.
@@ -41,8 +43,8 @@ if report.is_complete { self.complete.insert(broker, report.unknown); }
         let mut logs: ComparedLogs = knowing.map(|(broker, _)| (*broker, ComparedLog::NONE)).collect();
 
         // A replica of the backup may be on a broker that has been removed since.
-let (topic, index) = partition;
-let replicas = image.partition(topic, index).into_iter().flat_map(|state| &state.replicas);
+        let (topic, index) = partition;
+        let replicas = image.partition(topic, index).into_iter().flat_map(|state| &state.replicas);
         logs.extend(replicas.filter(|id| !image.knows(**id)).map(|id| (*id, ComparedLog::NONE)));
         logs.extend(self.logs.get(&partition).into_iter().flatten());
         logs
@@ -144,9 +146,8 @@ impl AfterRestore {
         replicas.retain(|(broker, _)| reports.of_earlier_versions.contains(broker));
 
         for (broker, replicas) in replicas {
-let Ok(replicas) = replicas else { continue };
-let Some(Ok(strays)) = strays.remove(&broker) else { continue };
-
+            let Ok(replicas) = replicas else { continue };
+            let Some(Ok(strays)) = strays.remove(&broker) else { continue };
 
             let mut unknown: BTreeSet<_> = self.restored_replicas(image, broker).collect();
             let strays = strays.iter().filter_map(|stray| {

@@ -74,17 +74,17 @@ pub struct Session {
     names_bytes: usize,
     /// Changes of the partitions.
     watch: Arc<FetchWaiter>,
-last_full_read: Option<FullRead>,
+    last_full_read: Option<FullRead>,
 }
 
 /// A read that included the unchanged partitions.
 #[derive(Debug, Clone, Copy)]
 struct FullRead {
-at: Duration,
-/// The registration of the follower; `None`: a consumer.
-reader: Option<ReplicaEntry>,
-/// Where it ended, if the session is too large to be read in one fetch.
-end: usize,
+    at: Duration,
+    /// The registration of the follower; `None`: a consumer.
+    reader: Option<ReplicaEntry>,
+    /// Where it ended, if the session is too large to be read in one fetch.
+    end: usize,
 }
 
 impl Session {
@@ -96,7 +96,7 @@ impl Session {
             places: HashMap::default(),
             names_bytes: 0,
             watch: FetchWaiter::new(Readable::for_reader(request.follower)),
-last_full_read: None,
+            last_full_read: None,
         }
     }
 
@@ -142,31 +142,36 @@ last_full_read: None,
         now: Duration,
         at_least_every: Duration,
     ) -> Vec<FetchPartition> {
-let changed = self.watch.take();
-let due = self.due_for_full_read(reader, now, at_least_every);
-if !due.is_empty() {
-self.last_full_read = Some(FullRead { at: now, reader, end: due.end });
-}
+        let changed = self.watch.take();
+        let due = self.due_for_full_read(reader, now, at_least_every);
+        if !due.is_empty() {
+            self.last_full_read = Some(FullRead { at: now, reader, end: due.end });
+        }
 
-let changed = changed.iter().filter_map(|key| self.places.get(key)).copied();
-let places = due.clone().chain(changed.filter(|place| !due.contains(place)));
-places.filter_map(|place| self.partitions.get(place).cloned()).collect()
-}
+        let changed = changed.iter().filter_map(|key| self.places.get(key)).copied();
+        let places = due.clone().chain(changed.filter(|place| !due.contains(place)));
+        places.filter_map(|place| self.partitions.get(place).cloned()).collect()
+    }
 
-/// The places of the partitions that are read even if they have not changed.
-fn due_for_full_read(&self, reader: Option<ReplicaEntry>, now: Duration, at_least_every: Duration) -> Range<usize> {
-let count = self.partitions.len();
-let Some(last) = self.last_full_read.filter(|last| last.reader == reader) else { return 0..count };
+    /// The places of the partitions that are read even if they have not changed.
+    fn due_for_full_read(
+        &self,
+        reader: Option<ReplicaEntry>,
+        now: Duration,
+        at_least_every: Duration,
+    ) -> Range<usize> {
+        let count = self.partitions.len();
+        let Some(last) = self.last_full_read.filter(|last| last.reader == reader) else { return 0..count };
 
-if now.saturating_sub(last.at) < at_least_every {
-0..0
-} else if count > READ_AGAIN_MAX {
-let from = if last.end < count { last.end } else { 0 };
-from..from + READ_AGAIN_MAX
-} else {
-0..count
-}
-}
+        if now.saturating_sub(last.at) < at_least_every {
+            0..0
+        } else if count > READ_AGAIN_MAX {
+            let from = if last.end < count { last.end } else { 0 };
+            from..from + READ_AGAIN_MAX
+        } else {
+            0..count
+        }
+    }
 }
 
 /// The session fields of a fetch request.

@@ -46,7 +46,10 @@ fn incremental_fetch_includes_partitions_named_before() {
     let context = sessions.begin(request(id, 1), vec![wanted(1, 9)], &[], Duration::ZERO).unwrap();
     assert!(matches!(&context, SessionContext::Incremental(current) if current.id == id));
     let partitions = partitions(&context);
-    assert_eq!(partitions.iter().map(|p| (p.key.index, p.fetch_offset)).collect::<Vec<_>>(), [(0, 5), (1, 9)]);
+    assert_eq!(
+        partitions.iter().map(|p| (p.key.index, p.fetch_offset)).collect::<Vec<_>>(),
+        [(0, 5), (1, 9)]
+    );
     let context = sessions.begin(request(id, 2), vec![], &[named(0)], Duration::ZERO).unwrap();
     assert_eq!(indexes(&self::partitions(&context)), [1]);
 }

@@ -1,6 +1,5 @@
 //! The controller's backup of the metadata.
 
-
 use ketcd_base::debug;
 
 use super::Writer;
@@ -72,7 +71,7 @@ impl Writer {
 
         let size_bytes = file.len();
         let origin = Origin::Metadata { restored_revision: at.restored_revision, revision: at.revision };
-self.write(&folder, at.generation, origin, file).await?;
+        self.write(&folder, at.generation, origin, file).await?;
         self.written.unwritten = None;
         Ok(size_bytes)
     }

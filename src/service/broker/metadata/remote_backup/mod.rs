@@ -20,7 +20,7 @@ use crate::coordinator::share::ShareCoordinator;
 use crate::metadata::image::ClusterImage;
 use crate::metadata::keys::{Position, UNFINISHED};
 use crate::tier::backup::{self, Origin, Version};
-use crate::tier::{TierFailure, RemoteStorage, TierResult};
+use crate::tier::{RemoteStorage, TierFailure, TierResult};
 use crate::types::{LeaderEpoch, Offset};
 
 /// Pause between two looks for changes, and after a failure.
@@ -154,7 +154,8 @@ impl Writer {
                 Job::Offsets => "the backup in the bucket lacks the last offsets of groups",
                 Job::Pruning => "old backups stay in the bucket",
             };
-            let message = Message { fact: &format!("the backup fails: {error}"), consequence, repair: error.repair() };
+            let message =
+                Message { fact: &format!("the backup fails: {error}"), consequence, repair: error.repair() };
             Some(message.of(ProblemKind::RemoteBackupFailing, 1))
         });
         self.cx.health.set(ProblemKind::RemoteBackupFailing, problem);

@@ -25,7 +25,7 @@ use crate::protocol::messages::fetch_request::FetchRequest;
 use crate::protocol::messages::fetch_response::{
     EpochEndOffset, FetchResponse, FetchedPartition, FetchedTopic,
 };
-use crate::replication::fetch_waiter::TopicKey;
+use crate::replication::fetch_waiter::{PartitionKey, TopicKey};
 use crate::replication::follower::FetchPosition;
 use crate::replication::{Partition, PartitionError};
 use crate::types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, TopicId};
@@ -153,11 +153,11 @@ impl Leader {
         let from = ReplicaEntry { id: BrokerId(from.replica_id), epoch: BrokerEpoch(from.replica_epoch) };
         self.senders.lock().insert((from.id.get(), from.epoch.get()));
         self.waits.lock().push(request.max_wait_ms);
-        let key = |id| TopicKey::Id(TopicId::new(id).unwrap());
+        let key = |id, index| PartitionKey { topic: TopicKey::Id(TopicId::new(id).unwrap()), index };
         let leader_epoch = |raw: i32| (raw >= 0).then_some(LeaderEpoch(raw));
         let wanted = request.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|it| FetchPartition {
-                key: (key(topic.id), it.index),
+                key: key(topic.id, it.index),
                 fetch_offset: it.fetch_offset,
                 max_bytes: it.max_bytes,
                 current_leader_epoch: leader_epoch(it.current_leader_epoch),
@@ -170,7 +170,7 @@ impl Leader {
         let forgotten: Vec<_> = request
             .forgotten_topics
             .iter()
-            .flat_map(|topic| topic.partitions.iter().map(|index| (key(topic.id), *index)))
+            .flat_map(|topic| topic.partitions.iter().map(|index| key(topic.id, *index)))
             .collect();
         let id = request.session_id;
         let epoch = request.session_epoch;
@@ -229,7 +229,7 @@ impl Leader {
     ) -> Vec<FetchedPartition> {
         let mut responses = Vec::new();
         for asked in partitions {
-            if self.faults.lock().get(&asked.key.1) == Some(&Fault::Omitted) {
+            if self.faults.lock().get(&asked.key.index) == Some(&Fault::Omitted) {
                 continue;
             }
             let one = self.answer_one(from, asked).await;
@@ -237,7 +237,7 @@ impl Leader {
             let is_new = !one.error.is_none()
                 || one.diverging_epoch != EpochEndOffset::default()
                 || !one.records.is_empty();
-            if is_new && self.faults.lock().contains_key(&asked.key.1) {
+            if is_new && self.faults.lock().contains_key(&asked.key.index) {
                 self.failures.fetch_add(1, Ordering::SeqCst);
             }
             let current = session.current().unwrap();
@@ -252,7 +252,7 @@ impl Leader {
     }
 
     async fn answer_one(&self, from: ReplicaEntry, asked: &FetchPartition) -> FetchedPartition {
-        let index = asked.key.1;
+        let index = asked.key.index;
         let last = asked.last_fetched_epoch.map_or(-1, LeaderEpoch::get);
         self.asked.lock().push((index, asked.fetch_offset, last));
         if let Some(inspect) = self.inspect.lock().as_ref() {

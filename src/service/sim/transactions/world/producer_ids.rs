@@ -44,7 +44,7 @@ impl ProducerIds {
     /// etcd was restored from its backup, and the operator has accepted that. All brokers have restarted.
     pub const fn restored(&mut self, now_ms: Millis) {
         self.counter = FIRST_PRODUCER_ID;
-self.block = 0..0;
-self.first = first_after_rollback(now_ms);
+        self.block = 0..0;
+        self.first = first_after_rollback(now_ms);
     }
 }

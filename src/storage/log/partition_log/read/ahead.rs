@@ -75,8 +75,8 @@ impl Log {
                 return;
             }
 
-cursor = next;
-bytes = bytes.saturating_sub(read.size_bytes);
+            cursor = next;
+            bytes = bytes.saturating_sub(read.size_bytes);
         }
     }
 }

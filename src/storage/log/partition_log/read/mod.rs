@@ -107,7 +107,9 @@ impl Log {
         let uncommitted = UncommittedRead::begin(self, options.end);
         let attempt = move |log: &Self| {
             let mut read = log.read_now(from.get(), &options)?;
-if let Some(uncommitted) = &uncommitted { uncommitted.extend_to(&mut read); }
+            if let Some(uncommitted) = &uncommitted {
+                uncommitted.extend_to(&mut read);
+            }
             Ok(read)
         };
 
@@ -194,14 +196,14 @@ if let Some(uncommitted) = &uncommitted { uncommitted.extend_to(&mut read); }
         let map = file.map(end_position as usize)?;
 
         let path = SegmentFile::Index.path(&directory, base);
-let index = match self.stored_index(base, end_offset, end_position)? {
-Some(entries) if entries.is_empty() => OffsetIndex::Memory(entries),
-Some(entries) => {
-let bytes = entries.len() * OFFSET_ENTRY_BYTES;
-OffsetIndex::Mapped(volume.open_file(&path)?.map(bytes)?.slice(0..bytes).unwrap_or_default())
-}
-None => self.rebuild_index(&map, base, end_position)?,
-};
+        let index = match self.stored_index(base, end_offset, end_position)? {
+            Some(entries) if entries.is_empty() => OffsetIndex::Memory(entries),
+            Some(entries) => {
+                let bytes = entries.len() * OFFSET_ENTRY_BYTES;
+                OffsetIndex::Mapped(volume.open_file(&path)?.map(bytes)?.slice(0..bytes).unwrap_or_default())
+            }
+            None => self.rebuild_index(&map, base, end_position)?,
+        };
 
         if segment.with_aborted(|_| ()).is_none() {
             load_aborted(self, segment)?;
@@ -212,18 +214,18 @@ None => self.rebuild_index(&map, base, end_position)?,
         Ok(())
     }
 
-fn rebuild_index(&self, map: &Map, base: i64, end_position: u32) -> io::Result<OffsetIndex> {
-let (entries, times) = index_of(map, base, end_position, self.config_ref().index_interval_bytes);
-// A segment of few large batches has no index entries: nothing was lost.
-let is_lost = !entries.is_empty();
-let index = OffsetIndex::Memory(entries);
+    fn rebuild_index(&self, map: &Map, base: i64, end_position: u32) -> io::Result<OffsetIndex> {
+        let (entries, times) = index_of(map, base, end_position, self.config_ref().index_interval_bytes);
+        // A segment of few large batches has no index entries: nothing was lost.
+        let is_lost = !entries.is_empty();
+        let index = OffsetIndex::Memory(entries);
 
-if is_lost {
-info!(partition = %self.partition(), segment = base, "the index of a segment is rebuilt");
-self.store_indexes(base, &index, &times)?;
-}
-Ok(index)
-}
+        if is_lost {
+            info!(partition = %self.partition(), segment = base, "the index of a segment is rebuilt");
+            self.store_indexes(base, &index, &times)?;
+        }
+        Ok(index)
+    }
 
     /// Writes the index files of the segment at `base`, unless the disk is full. Waits for the disk.
     pub(super) fn store_indexes(

@@ -83,7 +83,7 @@ fn holes_of(
         let Some((good, header)) = next_good_batch(map, at + 1, next)? else { break };
         holes.push(hole(at, good, next, header.base_offset, epoch));
         at = good;
-next = header.base_offset;
+        next = header.base_offset;
     }
     // At the end of the last segment, the broker truncates incomplete batches itself.
     let has_more = map.get(at..map.len()).unwrap_or_default().iter().any(|byte| *byte != 0);

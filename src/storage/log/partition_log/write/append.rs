@@ -12,7 +12,7 @@ use crate::log::background::io_threads::Work;
 use crate::log::error::{AppendError, Unusable};
 use crate::log::log_dir::SHORT_OF_SPACE_BYTES;
 use crate::log::partition_log::Log;
-use crate::log::partition_log::writer::{AppendInfo, AppendAttempt, Writer};
+use crate::log::partition_log::writer::{AppendAttempt, AppendInfo, Writer};
 use crate::log::partition_log::writer_queue::{WriterGuard, WriterState};
 use crate::log::segment::step;
 use crate::protocol::records::batch::ProducedBatch;
@@ -68,51 +68,52 @@ impl Log {
             Err(error) => return MaybeFuture::Ready(Err(error)),
         };
 
-let records = batch.bytes;
-let config = self.config_ref();
-let now = log_dir.clock.latest_ms();
-let mut batch = match validate::check_if_cheap(&records, header, &config, options, now) {
-Some(Ok(batch)) => batch,
-Some(Err(error)) => return MaybeFuture::Ready(Err(error)),
-None => {
-let appended = self.submit_as(Work::Check, move |log, state| {
-let config = log.config();
-let plain_bytes_max = validate::plain_bytes_max(&config);
-let mut batch = validate::check(&records, header, &config, options.origin, now, plain_bytes_max)?;
-log.append_blocking(state, &mut batch, leader_epoch, options, now)
-});
-return self.sync_if_required(appended, &config);
-}
-};
+        let records = batch.bytes;
+        let config = self.config_ref();
+        let now = log_dir.clock.latest_ms();
+        let mut batch = match validate::check_if_cheap(&records, header, &config, options, now) {
+            Some(Ok(batch)) => batch,
+            Some(Err(error)) => return MaybeFuture::Ready(Err(error)),
+            None => {
+                let appended = self.submit_as(Work::Check, move |log, state| {
+                    let config = log.config();
+                    let plain_bytes_max = validate::plain_bytes_max(&config);
+                    let mut batch =
+                        validate::check(&records, header, &config, options.origin, now, plain_bytes_max)?;
+                    log.append_blocking(state, &mut batch, leader_epoch, options, now)
+                });
+                return self.sync_if_required(appended, &config);
+            }
+        };
 
-let blocking_append = move |mut batch: ValidatedBatch| {
-move |log: &Arc<Self>, state: &mut WriterState| {
-log.append_blocking(state, &mut batch, leader_epoch, options, now)
-}
-};
-// Coordinators append under their locks, and on the thread that hands leaderships over: neither may block on a disk that hangs.
-let guard = if matches!(options.origin, Origin::Client) { self.try_take_writer() } else { None };
-let Some(mut guard) = guard else {
-return self.sync_if_required(self.submit(blocking_append(batch)), &config);
-};
-drop(lock);
+        let blocking_append = move |mut batch: ValidatedBatch| {
+            move |log: &Arc<Self>, state: &mut WriterState| {
+                log.append_blocking(state, &mut batch, leader_epoch, options, now)
+            }
+        };
+        // Coordinators append under their locks, and on the thread that hands leaderships over: neither may block on a disk that hangs.
+        let guard = if matches!(options.origin, Origin::Client) { self.try_take_writer() } else { None };
+        let Some(mut guard) = guard else {
+            return self.sync_if_required(self.submit(blocking_append(batch)), &config);
+        };
+        drop(lock);
 
-let outcome =
-guard.with(|writer| writer.append(self, &mut batch, leader_epoch, options, now, &config));
-let Some(AppendAttempt::Done(result)) = outcome else {
-return self.sync_if_required(guard.continue_with(blocking_append(batch)), &config);
-};
-self.release_and_extend(guard, &config);
-self.sync_if_required(MaybeFuture::Ready(result), &config)
-}
+        let outcome =
+            guard.with(|writer| writer.append(self, &mut batch, leader_epoch, options, now, &config));
+        let Some(AppendAttempt::Done(result)) = outcome else {
+            return self.sync_if_required(guard.continue_with(blocking_append(batch)), &config);
+        };
+        self.release_and_extend(guard, &config);
+        self.sync_if_required(MaybeFuture::Ready(result), &config)
+    }
 
     /// Releases the writer after an append. If the active file is nearly full, it is extended before an append has to wait for that.
-pub(super) fn release_and_extend(self: &Arc<Self>, mut guard: WriterGuard<'_>, config: &TopicConfig) {
-let job = guard.with(|writer| {
-let is_due = writer.segment.should_extend(writer.end.position, config.segment_bytes);
-is_due.then(|| extension_job(self, writer, config))
-});
-drop(guard);
+    pub(super) fn release_and_extend(self: &Arc<Self>, mut guard: WriterGuard<'_>, config: &TopicConfig) {
+        let job = guard.with(|writer| {
+            let is_due = writer.segment.should_extend(writer.end.position, config.segment_bytes);
+            is_due.then(|| extension_job(self, writer, config))
+        });
+        drop(guard);
 
         if let Some(job) = job.flatten() {
             self.log_dir().storage.run(Work::Extend, job);
@@ -147,16 +148,19 @@ drop(guard);
     ) -> AppendResult {
         let config = self.config();
         let writer = self.writer(state)?;
-let mut attempt = writer.append(self, batch, epoch, options, now, &config);
-if matches!(attempt, AppendAttempt::NoRoom) {
-batch.header.base_offset = writer.end.offset;
-writer.make_room(self, &batch.header, batch.batch.len(), now, &config)?;
-attempt = writer.append(self, batch, epoch, options, now, &config);
-}
-let AppendAttempt::Done(result) = attempt else {
-// The batch does not fit into a new segment either.
-return Err(AppendError::LargerThanSegment { size_bytes: batch.batch.len(), max_bytes: config.segment_bytes });
-};
+        let mut attempt = writer.append(self, batch, epoch, options, now, &config);
+        if matches!(attempt, AppendAttempt::NoRoom) {
+            batch.header.base_offset = writer.end.offset;
+            writer.make_room(self, &batch.header, batch.batch.len(), now, &config)?;
+            attempt = writer.append(self, batch, epoch, options, now, &config);
+        }
+        let AppendAttempt::Done(result) = attempt else {
+            // The batch does not fit into a new segment either.
+            return Err(AppendError::LargerThanSegment {
+                size_bytes: batch.batch.len(),
+                max_bytes: config.segment_bytes,
+            });
+        };
 
         if config.flush_ack && result.is_ok() {
             // The client may be gone, and with it the result that waits for a sync. Consumers get the record only after one.

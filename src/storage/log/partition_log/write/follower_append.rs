@@ -52,7 +52,10 @@ impl Log {
         let mut incoming = Incoming::of(&records, current_epoch);
         let config = self.config_ref();
         let Some(mut guard) = self.try_take_writer() else {
-            return self.sync_if_required(self.submit(move |log, state| incoming.write_all(log, state, now)), &config);
+            return self.sync_if_required(
+                self.submit(move |log, state| incoming.write_all(log, state, now)),
+                &config,
+            );
         };
         drop(lock);
 
@@ -146,8 +149,10 @@ impl Incoming {
         let config = log.config();
         let knew_end = log.is_recovered();
         let end = log.writer(state)?.end.offset;
-if !knew_end && let Some((first, _)) = self.batches.front() && first.base_offset != end {
-
+        if !knew_end
+            && let Some((first, _)) = self.batches.front()
+            && first.base_offset != end
+        {
             // The records were fetched from an end that recovery did not find: this is no gap of the leader's log.
             let expected = offset(end);
             let got = offset(first.base_offset);

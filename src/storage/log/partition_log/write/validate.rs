@@ -8,8 +8,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::config::{CompressionType, TopicConfig};
-use crate::log::{AppendOptions, Origin};
 use crate::log::error::{AppendError, RecordRefusal, RefusedRecord};
+use crate::log::{AppendOptions, Origin};
 use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchError, BatchHeader, ProducedBatch};
 use crate::protocol::records::compression::{self, Codec, CompressionError};
 use crate::protocol::records::{self, RecordError, RecordView};

@@ -65,7 +65,11 @@ impl CopiedRecords {
         let later_objects = listed.range(RemoteSegment::names_from(&folder, manifest.end)..);
         Ok(Self {
             offsets: manifest.start.get()..manifest.end.get(),
-            last_ms: manifest.remote_segments.last().map(|remote_segment| remote_segment.largest_timestamp).filter(|ms| *ms >= 0),
+            last_ms: manifest
+                .remote_segments
+                .last()
+                .map(|remote_segment| remote_segment.largest_timestamp)
+                .filter(|ms| *ms >= 0),
             leader_epoch: manifest.epochs.latest().map(LeaderEpoch),
             missing,
             unlisted_remote_segments: later_objects.filter(|(name, _)| name.ends_with(".log")).count(),

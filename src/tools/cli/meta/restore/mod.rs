@@ -103,40 +103,40 @@ pub async fn restore(mut args: RestoreArgs) -> Outcome {
 }
 
 async fn read_source(args: &RestoreArgs) -> Outcome<Source> {
-match args.from.iter().filter_map(|from| from.to_str()).find(|from| from.contains("://")) {
-Some(url) => read_bucket(url, args).await,
-None => read_files(args),
-}
+    match args.from.iter().filter_map(|from| from.to_str()).find(|from| from.contains("://")) {
+        Some(url) => read_bucket(url, args).await,
+        None => read_files(args),
+    }
 }
 
 fn read_files(args: &RestoreArgs) -> Outcome<Source> {
-if args.bucket.backup.is_some() {
-return Err(Error::invalid("--backup names an object, so it needs the URL of a bucket"));
-}
-if args.bucket.give_up_missing {
-return Err(Error::invalid("--give-up-missing needs the URL of a bucket"));
-}
+    if args.bucket.backup.is_some() {
+        return Err(Error::invalid("--backup names an object, so it needs the URL of a bucket"));
+    }
+    if args.bucket.give_up_missing {
+        return Err(Error::invalid("--give-up-missing needs the URL of a bucket"));
+    }
 
-let (backup, path) = newest(&args.from)?;
-Ok(Source { backup, place: path.display().to_string(), store: None, incomplete: Vec::new() })
+    let (backup, path) = newest(&args.from)?;
+    Ok(Source { backup, place: path.display().to_string(), store: None, incomplete: Vec::new() })
 }
 
 async fn read_bucket(url: &str, args: &RestoreArgs) -> Outcome<Source> {
-if args.from.len() > 1 {
-return Err(Error::invalid("name either one bucket, or files and directories"));
-}
+    if args.from.len() > 1 {
+        return Err(Error::invalid("name either one bucket, or files and directories"));
+    }
 
-let store = args.bucket.store(url)?;
-let contents = Contents::read(&store, args.bucket.backup.as_deref()).await?;
-message!("{url}: {}", describe(&contents.backup));
-summary::print(&contents);
+    let store = args.bucket.store(url)?;
+    let contents = Contents::read(&store, args.bucket.backup.as_deref()).await?;
+    message!("{url}: {}", describe(&contents.backup));
+    summary::print(&contents);
 
-Ok(Source {
-incomplete: contents.incomplete_folders(),
-backup: contents.backup,
-place: url.to_owned(),
-store: Some(store),
-})
+    Ok(Source {
+        incomplete: contents.incomplete_folders(),
+        backup: contents.backup,
+        place: url.to_owned(),
+        store: Some(store),
+    })
 }
 
 /// Starts the embedded store of a data directory. A missing one is created only if `creates` is set.
@@ -145,8 +145,8 @@ async fn open_embedded(data: &Path, creates: bool) -> Outcome<EmbeddedEtcd> {
         Volume::open(data).map_err(|error| Error::cannot_write(data, &error))?;
     }
 
-let file = data.join(embedded_etcd::FILE_NAME);
-let path = (creates || read::exists(&file)).then_some(file);
+    let file = data.join(embedded_etcd::FILE_NAME);
+    let path = (creates || read::exists(&file)).then_some(file);
     EmbeddedEtcd::start(EmbeddedOptions { path, ..EmbeddedOptions::default() }).await.map_err(|error| {
         Error::failure(format!("{:#}", anyhow::Error::new(error)))
             .at(data.display())
@@ -168,7 +168,7 @@ async fn restore_from(source: Option<Source>, args: &RestoreArgs) -> Outcome {
     };
 
     let plan = RestorePlan::new(source, present).map_err(etcd_error)?;
-plan.print(args);
+    plan.print(args);
     if args.yes {
         return plan.apply(&stored, args).await;
     }
@@ -189,20 +189,20 @@ fn print_not_compared(source: Option<&Source>, args: &RestoreArgs, error: &Metad
 /// Sorts backups, the newest last.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
-generation: u32,
-/// The copy of a broker that has followed a rollback lacks changes, however high its revision is.
-has_refused_rollback: bool,
-revision: i64,
+    generation: u32,
+    /// The copy of a broker that has followed a rollback lacks changes, however high its revision is.
+    has_refused_rollback: bool,
+    revision: i64,
 }
 
 fn rank(backup: &Backup, path: &Path) -> Rank {
-let is_copy = path.ends_with(FILE_NAME);
-let position = backup.position();
-Rank {
-generation: position.generation,
-has_refused_rollback: is_copy && path.parent().is_some_and(has_refused_rollback),
-revision: position.revision,
-}
+    let is_copy = path.ends_with(FILE_NAME);
+    let position = backup.position();
+    Rank {
+        generation: position.generation,
+        has_refused_rollback: is_copy && path.parent().is_some_and(has_refused_rollback),
+        revision: position.revision,
+    }
 }
 
 /// The newest one of these backups, and its file.
@@ -213,7 +213,9 @@ fn newest(from: &[PathBuf]) -> Outcome<(Backup, PathBuf)> {
         let path = file_at(path)?;
         let backup = read_backup(&path)?;
         message!("{}: {}", path.display(), describe(&backup));
-if let Some((other, at)) = &newest && other.cluster_id != backup.cluster_id {
+        if let Some((other, at)) = &newest
+            && other.cluster_id != backup.cluster_id
+        {
             return Err(Error::failure(format!(
                 "backups of different clusters: {} and {}",
                 other.cluster_id, backup.cluster_id

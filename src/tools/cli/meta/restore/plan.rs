@@ -47,9 +47,9 @@ impl RestorePlan {
         Ok(Self { present, action })
     }
 
-pub fn print(&self, args: &RestoreArgs) {
-match &self.action {
-Action::WriteBackup(source) => print_changes(&self.present, &source.backup, args),
+    pub fn print(&self, args: &RestoreArgs) {
+        match &self.action {
+            Action::WriteBackup(source) => print_changes(&self.present, &source.backup, args),
             Action::ConfirmHeldValues(held) => {
                 print_list("These restored values can delete records or grant access:", held.iter())
             }
@@ -141,11 +141,14 @@ async fn write(source: Source, stored: &StoredCluster, present: &TargetState, ar
 
 /// Prints how the backup differs from the metadata in etcd.
 fn print_changes(present: &TargetState, backup: &Backup, args: &RestoreArgs) {
-if present.image.cluster_id.is_empty() {
-message!(
+    if present.image.cluster_id.is_empty() {
+        message!(
             "This etcd does not have the cluster, so there is nothing to compare the backup with. The logs of topics that it lacks become stray logs. {BROKERS_COMPARE}"
         );
-message!("The metadata goes under {}. --cluster must be the cluster.name of the brokers.", args.etcd.keys().prefix());
+        message!(
+            "The metadata goes under {}. --cluster must be the cluster.name of the brokers.",
+            args.etcd.keys().prefix()
+        );
         return;
     }
     if *present.image.cluster_id != backup.cluster_id {
@@ -154,7 +157,7 @@ message!("The metadata goes under {}. --cluster must be the cluster.name of the 
     }
 
     let mut differences = difference::between(&present.image, &backup.image(), &TopicDefaults::new());
-differences.retain(|one| is_restored_as_it_is(&one.key));
+    differences.retain(|one| is_restored_as_it_is(&one.key));
 
     let (harmful, others): (Vec<_>, Vec<_>) = differences.iter().partition(|one| one.harm.is_some());
     print_list("These changes can delete records or grant access:", harmful.iter().map(|one| &one.what));
@@ -168,13 +171,13 @@ differences.retain(|one| is_restored_as_it_is(&one.key));
 }
 
 fn is_restored_as_it_is(key: &Key) -> bool {
-match key {
-// The brokers that etcd knows stay, and so do the newer owners of `ketcd apply`.
-Key::BrokerMeta(_) | Key::Config(ConfigEntity::Applied(_)) => false,
-// The flags decide about the store, and restored offsets apply only where their log is lost.
-Key::Config(entity) => *entity != ConfigEntity::RemoteStore && !entity.has_restored_offsets(),
-_ => true,
-}
+    match key {
+        // The brokers that etcd knows stay, and so do the newer owners of `ketcd apply`.
+        Key::BrokerMeta(_) | Key::Config(ConfigEntity::Applied(_)) => false,
+        // The flags decide about the store, and restored offsets apply only where their log is lost.
+        Key::Config(entity) => *entity != ConfigEntity::RemoteStore && !entity.has_restored_offsets(),
+        _ => true,
+    }
 }
 
 pub(super) fn print_list<'l>(heading: &str, lines: impl Iterator<Item = &'l String>) {

@@ -76,16 +76,16 @@ fn records(CopiedRecords { offsets, last_ms, missing, .. }: &CopiedRecords) -> S
 fn lost(Contents { image, logs, damaged, unknown, .. }: &Contents) -> Vec<String> {
     let mut lines = ALWAYS_LOST.map(str::to_owned).to_vec();
 
-let untiered = topics(image).filter(|topic| !image.is_tiered(topic) && !is_internal(topic.name.as_str()));
-for topic in untiered.filter(|topic| logs.keys().all(|(id, _)| *id != topic.id)) {
-lines.push(format!("all records of topic {}, which is not tiered and has no backup", topic.name));
-}
-for name in damaged {
-lines.push(format!("the backup {name}, which is damaged; an earlier one is used if there is any"));
-}
-for folder in unknown {
-lines.push(format!("the topic of the folder {folder}, which this metadata lacks"));
-}
+    let untiered = topics(image).filter(|topic| !image.is_tiered(topic) && !is_internal(topic.name.as_str()));
+    for topic in untiered.filter(|topic| logs.keys().all(|(id, _)| *id != topic.id)) {
+        lines.push(format!("all records of topic {}, which is not tiered and has no backup", topic.name));
+    }
+    for name in damaged {
+        lines.push(format!("the backup {name}, which is damaged; an earlier one is used if there is any"));
+    }
+    for folder in unknown {
+        lines.push(format!("the topic of the folder {folder}, which this metadata lacks"));
+    }
 
     lines
 }

@@ -83,7 +83,8 @@ impl Container {
         }
         if self.has_embedded_store {
             return Ok(Plan::separate(
-                "its volume has the metadata of a single broker; for one cluster, copy the records that you need, and start with new volumes",
+                "its volume has the metadata of a single broker",
+                "for one cluster, copy the records that you need, and start with new volumes",
             ));
         }
         if self.is_secured() && !self.settings.boolean("etcd.insecure") {
@@ -133,9 +134,10 @@ impl Container {
         let why = "the settings ask for authentication, ACLs or a secure controller listener, but the etcd that replaces the controllers \
                    has neither TLS nor a login";
         if voters == 1 && self.is_broker() {
-            return Ok(Plan::separate(&format!(
-                "{why}; {ALLOW_OPEN_ETCD} and start with new volumes, or {OWN_ETCD}"
-            )));
+            return Ok(Plan::separate(
+                why,
+                &format!("{ALLOW_OPEN_ETCD} and start with new volumes, or {OWN_ETCD}"),
+            ));
         }
         Err(refusal(why)
             .help(ALLOW_OPEN_ETCD)

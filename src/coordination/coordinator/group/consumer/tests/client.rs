@@ -213,7 +213,7 @@ impl Client {
     pub(super) fn lost(&mut self) {
         if self.is_classic || self.repeats_state {
             self.is_acknowledged = false;
-self.is_subscribed = false;
+            self.is_subscribed = false;
         }
         if self.is_classic {
             self.phase = Phase::Out;

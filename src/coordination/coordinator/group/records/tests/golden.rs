@@ -46,7 +46,7 @@ fn expected(name: &str) -> Record {
                 let value = record.as_mut().unwrap();
                 if name != "offset-written-expiring" {
                     value.leader_epoch = 3;
-value.topic_id = id(2);
+                    value.topic_id = id(2);
                 }
                 if name.ends_with("-expiring") {
                     value.expire_timestamp = 200;
