@@ -122,7 +122,7 @@ async fn leader_that_cannot_create_its_next_segment_hands_over_until_it_can() {
     assert_eq!(partition(&mut peer, &other).await.leader_id.0, 1);
     let problems = trio.brokers[1].as_ref().unwrap().node().broker().reports.problems();
     assert!(
-        problems[0].text.contains(&format!("{name}-0 (roll in "))
+        problems[0].text.contains(&format!("{name}-0) cannot be written (roll in "))
             && problems[0].text.contains("Is a directory"),
         "{problems:?}"
     );

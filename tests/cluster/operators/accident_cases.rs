@@ -400,7 +400,7 @@ fn first_broker_after_a_restore_of_deleted_keys_waits_for_the_logs_of_the_others
             operator.confirm(&format!("meta restore {}{flag}", operator.cluster.data_of(2).display()));
 
             operator.cluster.restart(1).await;
-            operator.cluster.at(1).wait_for_line(0, "start the missing brokers (2, 3, 4)");
+            operator.cluster.at(1).wait_for_line(0, "Start the missing brokers (2, 3, 4)");
             operator.start_others().await;
         });
     }

@@ -20,7 +20,7 @@ fn refused_deletions_neither_repeat_backups_nor_hold_back_offsets() {
             commit(tiered, group, "t", 1).await;
         }
         until_announced(tiered, &["group a", "group b", "group c"]);
-        assert!(tiered.until_problem("remote_backup_failing").contains("allow the brokers to delete"));
+        assert!(tiered.until_problem("remote_backup_failing").contains("Allow the brokers to delete"));
         eventually_blocking("an idle cluster writes no backup", || {
             let before = backups(tiered, "/");
             (0..3).for_each(|_| pause_for_rounds());

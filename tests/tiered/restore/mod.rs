@@ -322,7 +322,7 @@ fn rehearsal_does_not_connect_to_the_addresses_of_the_original_brokers() {
         restore(tiered, "--cluster other --rehearse --yes").ok();
         let first = other_broker(tiered, 1);
         eventually_blocking("health names the missing broker", || {
-            first.run(&["cluster", "health"]).stdout.contains("start the missing brokers (2)")
+            first.run(&["cluster", "health"]).stdout.contains("Start the missing brokers (2)")
         });
         let _second = other_broker(tiered, 2);
         partition_at(&first).assert_has(0..6).await;

@@ -93,7 +93,7 @@ pub fn report(seen: ClusterSnapshot) -> Report {
         "clients can neither write nor read there",
     ));
     problems.extend(of_partitions(&few, "under min.insync.replicas", "writes with acks=all fail there"));
-    problems.extend(of_partitions(&behind, "under-replicated", "fewer brokers may fail"));
+    problems.extend(of_partitions(&behind, "under-replicated", "one more failure may stop writes there"));
     for topic in metadata.topics.iter().filter(|topic| topic.error_code != 0) {
         let code = ErrorCode::from_code(topic.error_code).map_or("an unknown error", ErrorCode::name);
         problems.push(format!("topic {}: {code}", name_of(topic)));
