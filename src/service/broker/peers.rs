@@ -234,10 +234,10 @@ pub(super) fn address_of(broker: &BrokerImage, listener: Option<&str>) -> Option
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
+    use support::TIMEOUT;
     use tokio::net::TcpListener;
 
     use super::*;
-    use support::TIMEOUT;
 
     const TO: Registered = (BrokerId(1), BrokerEpoch(1));
 

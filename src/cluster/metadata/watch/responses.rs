@@ -122,8 +122,9 @@ fn event(event: PbEvent) -> Option<KeyEvent> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use etcd_client::proto::{PbKeyValue, PbResponseHeader};
+
+    use super::*;
 
     fn response(revision: i64, mod_revisions: &[i64], fragment: bool) -> PbWatchResponse {
         let events = mod_revisions

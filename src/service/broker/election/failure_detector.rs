@@ -302,10 +302,11 @@ impl Elections {
 
 #[cfg(test)]
 mod tests {
+    use support::Ports;
+
     use super::*;
     use crate::metadata::image::{BrokerImage, Endpoint};
     use crate::types::BrokerEpoch;
-    use support::Ports;
 
     fn broker(id: i32, endpoints: &[(&str, &str, u16)]) -> Arc<BrokerImage> {
         let endpoint = |(listener, host, port): &(&str, &str, u16)| Endpoint {

@@ -10,8 +10,6 @@ use bytes::Bytes;
 use ketcd_base::warn;
 
 use super::ShareGroups;
-use crate::types::BrokerId;
-
 use super::loaded::LeaderPartition;
 use crate::broker::admin::topics::TopicSpec;
 use crate::broker::errors::ApiError;
@@ -28,6 +26,7 @@ use crate::protocol::error::ErrorCode;
 use crate::protocol::records::batch::split;
 use crate::replication::{Acks, PartitionError, election};
 use crate::telemetry::events;
+use crate::types::BrokerId;
 use crate::types::{Offset, task};
 
 /// Most dead letters in one batch.

@@ -229,9 +229,7 @@ fn many_remote_segments(led: &[Led]) -> Option<Problem> {
 
     let partitions = count_with_first(count, "partition", first);
     let problem = Message {
-        fact: &format!(
-            "the manifest of {partitions} lists {REMOTE_SEGMENTS_MAX} or more remote segments"
-        ),
+        fact: &format!("the manifest of {partitions} lists {REMOTE_SEGMENTS_MAX} or more remote segments"),
         consequence: "each new leader loads the list of all of them",
         repair: "raise segment.bytes and segment.ms, or lower the retention",
     }

@@ -16,6 +16,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use cache::FetchSessions;
 use foldhash::HashMap;
 use parking_lot::{Mutex, MutexGuard};
 
@@ -24,8 +25,6 @@ use crate::metadata::image::ReplicaEntry;
 use crate::protocol::error::ErrorCode;
 use crate::replication::fetch_waiter::{FetchWaiter, PartitionKey, Readable};
 use crate::types::{LeaderEpoch, Offset, TopicId};
-
-pub use cache::FetchSessions;
 
 /// Where a read ended, and in the log of which topic: a name may later refer to another topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
