@@ -182,7 +182,8 @@ impl Tiered {
     /// Runs the command with which the text of this problem ends.
     pub fn follow_advice(&self, kind: &str) {
         let text = self.until_problem(kind);
-        self.command(&format!("{} --yes --timeout 60s", text.rsplit_once("ketcd ").unwrap().1)).ok();
+        let (_, command) = text.trim_end_matches("`.").rsplit_once("`ketcd ").unwrap();
+        self.command(&format!("{command} --yes --timeout 60s")).ok();
     }
 
     /// Waits until `cluster health` has this warning, and returns the report.

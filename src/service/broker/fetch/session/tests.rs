@@ -82,7 +82,7 @@ fn number_of_sessions_is_limited_and_unused_session_is_replaced() {
 fn unused_session_is_removed_unless_its_request_waits() {
     let sessions = FetchSessions::new(5, BYTES);
     let begin = || sessions.begin(request(0, 0), vec![wanted(0, 0)], &[], Duration::ZERO).unwrap();
-    let _ = begin();
+    drop(begin());
     let waiting = begin();
     sessions.drop_unused(UNUSED);
     assert_eq!(sessions.count(), 2);

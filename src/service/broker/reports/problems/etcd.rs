@@ -73,7 +73,7 @@ fn full_database(database: &EtcdDatabase) -> Option<Problem> {
     let size = database.size_bytes;
     let repair = format!(
         "raise --quota-backend-bytes, or run `etcdctl compact {} --physical` and, for each member, `etcdctl defrag`. Take the leader \
-         last, after `etcdctl move-leader`",
+         last, after etcdctl move-leader",
         database.revision
     );
 
