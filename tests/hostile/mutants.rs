@@ -28,7 +28,7 @@ async fn wrong_counts_and_lengths_do_no_harm() {
             });
             for body in bodies {
                 cases += 1;
-                if cases % step != 0 {
+                if !cases.is_multiple_of(step) {
                     continue;
                 }
                 let mut frame = BytesMut::new();

@@ -250,7 +250,7 @@ fn only_idle_connections_are_closed_after_timeout() {
             if !has_response(&mut busy, &request(n, ECHO, 0, 0), n, deadline) {
                 return false;
             }
-            n = n + 1;
+            n += 1;
             deadline = sent + IDLE;
             // The pace of the busy client.
             pause_blocking(IDLE / 8);

@@ -172,7 +172,7 @@ fn leader_without_inodes_hands_over_until_it_has_some() {
         .await;
         cluster.until("t", "the partition goes on without broker 1", is_without_broker_1).await;
         until_written(&cluster, "t", &large).await;
-        until_health_says(&cluster, "t-0 (its file system has no inodes left)").await;
+        until_health_says(&cluster, "t-0) cannot be written (its file system has no inodes left)").await;
         disk.set_inodes(1000);
         until_health_says(&cluster, "").await;
         cluster.assert_all_well();
