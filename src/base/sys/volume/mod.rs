@@ -248,7 +248,7 @@ impl Volume {
         Ok(metadata.map(|metadata| metadata.mtime() * 1000 + metadata.mtime_nsec() / 1_000_000))
     }
 
-    /// The space of its file system, limited by [`Faults::set_space_left`].
+    /// The space of its file system. A test may limit it.
     pub fn space(&self) -> io::Result<Space> {
         let _call = self.pending.begin("statvfs");
         let stat = rustix::fs::statvfs(&self.root)?;
