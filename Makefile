@@ -216,7 +216,7 @@ bench: build-needs ## Run the criterion benchmarks
 bench-failover: build-needs etcd ## Measure the gap between acknowledgements at a fault, and the cost of many partitions (three brokers)
 	$(CARGO) bench --locked -p ketcd --bench failover
 
-bench-peers: dist etcd ## Measure ketcd and Apache Kafka in turns, and the costs of the machine itself (two hours); RUNS="application- large" chooses
+bench-peers: dist etcd ## Measure ketcd and Apache Kafka in turns, and the costs of the machine itself (an hour for each of five rounds); RUNS="application- large" chooses
 	@for peer in python kafka; do $(SETUP)/$$peer.sh || exit 1; done
 	KETCD_BENCH_BROKER=$(CURDIR)/target/dist/ketcd $(CARGO) bench --locked -p ketcd --bench peers -- $(RUNS)
 

@@ -19,8 +19,7 @@ use super::dispatch::outcome::timeout;
 use super::dispatch::quotas;
 use super::dispatch::reply::{CloseReason, Concurrency, Reply, Response};
 use super::dispatch::wire::{leader_epoch, text};
-use crate::broker::auth::permissions::Permissions;
-use crate::broker::fetch::session::{FetchPartition, SessionContext, SessionRequest};
+use crate::broker::fetch::session::{FetchPartition, SessionContext, SessionError, SessionRequest};
 use crate::broker::fetch::{self, Content, FetchError, FetchParams, Fetched, Records};
 use crate::client::WEB_UI_CLIENT_ID;
 use crate::log;
@@ -60,15 +59,20 @@ impl RawApi for FetchRequest {
         let request = request.map_err(|cause| malformed(FETCH_KEY, cause))?;
         let params = fetch_params(&context, &request, body.len());
 
-        let entered = authorize(&context, &params).and_then(|permissions| {
-            // This does not wait for the future below, so that the epochs of a session arrive in the order in which they were sent.
-            Ok((permissions, enter_session(&context, &request, &params)?))
-        });
-        let (permissions, mut session) = match entered {
-            Ok(entered) => entered,
-            Err(error) => {
-                return Ok(Reply::Ready(Ok(encode(&context, &FetchBody { error, ..FetchBody::default() }))));
-            }
+        let mut permissions = context.permissions();
+        // A follower may read every topic. A client that poses as one must not move the high watermark (rule X10).
+        if params.follower.is_some()
+            && let Some(permissions) = permissions.take()
+            && !permissions.cluster(Operation::ClusterAction)
+        {
+            context.log_denied("Fetch", &permissions);
+            return Ok(refuse(&context, ErrorCode::ClusterAuthorizationFailed));
+        }
+
+        // This does not wait for the future below, so that the epochs of a session arrive in the order in which they were sent.
+        let mut session = match enter_session(&context, &request, &params) {
+            Ok(session) => session,
+            Err(error) => return Ok(refuse(&context, error.code())),
         };
 
         let may_redirect = params.may_read_follower
@@ -98,20 +102,10 @@ impl RawApi for FetchRequest {
     }
 }
 
-/// Returns the permissions by which each topic is checked. `None`: the client may read all of them.
-#[inline]
-fn authorize(context: &RequestContext, params: &FetchParams<'_>) -> Result<Option<Permissions>, ErrorCode> {
-    let Some(permissions) = context.permissions() else { return Ok(None) };
-    if params.follower.is_none() {
-        return Ok(Some(permissions));
-    }
-
-    // A client that poses as a follower must not move the high watermark (rule X10).
-    if !permissions.cluster(Operation::ClusterAction) {
-        context.log_denied("Fetch", &permissions);
-        return Err(ErrorCode::ClusterAuthorizationFailed);
-    }
-    Ok(None)
+/// The response to a request that fails as a whole.
+#[cold]
+fn refuse(context: &RequestContext, error: ErrorCode) -> Reply {
+    Reply::Ready(Ok(encode(context, &FetchBody { error, ..FetchBody::default() })))
 }
 
 #[inline]
@@ -119,7 +113,7 @@ fn enter_session(
     context: &RequestContext,
     request: &FetchRequest,
     params: &FetchParams<'_>,
-) -> Result<SessionContext, ErrorCode> {
+) -> Result<SessionContext, SessionError> {
     let uses_ids = context.version >= FIRST_VERSION_WITH_TOPIC_IDS;
     let (partitions, forgotten) = requested_partitions(request, uses_ids);
     let session = SessionRequest {
@@ -130,7 +124,7 @@ fn enter_session(
     };
 
     let now = context.broker.cx.clock.elapsed();
-    context.broker.fetches.sessions.begin(session, partitions, &forgotten, now).map_err(|error| error.code())
+    context.broker.fetches.sessions.begin(session, partitions, &forgotten, now)
 }
 
 /// The partitions to fetch, and those that the session forgets.
