@@ -35,11 +35,12 @@ pub async fn run(cx: Arc<BrokerContext>, stop: CancellationToken) {
 
 fn refused_by_other() -> Problem {
     Message {
-    fact: "another broker refuses this etcd, which lacks changes that it has seen",
-    consequence: "retention and compaction wait",
-    repair: "`ketcd meta restore --replace` with the directories of all brokers brings the newer metadata back. `ketcd meta restore \
+        fact: "another broker refuses this etcd, which lacks changes that it has seen",
+        consequence: "retention and compaction wait",
+        repair: "`ketcd meta restore --replace` with the directories of all brokers brings the newer metadata back. `ketcd meta restore \
                  --accept` goes on without it",
-}.of(ProblemKind::EtcdRefusedByOther, 1)
+    }
+    .of(ProblemKind::EtcdRefusedByOther, 1)
 }
 
 impl BrokerContext {

@@ -96,10 +96,11 @@ impl ShareGroups {
         let FailingPartitions { count, named, first_cause } =
             self.failing_partitions(|slot| &slot.letter_failures)?;
         let problem = Message {
-    fact: &format!("the dead-letter topic of {named} cannot be written: {first_cause}"),
-    consequence: "records wait for it, and are tried again",
-    repair: "remove the cause. To give the records up, unset errors.deadletterqueue.topic.name of the group",
-}.of(ProblemKind::DeadLettersNotWritten, count);
+            fact: &format!("the dead-letter topic of {named} cannot be written: {first_cause}"),
+            consequence: "records wait for it, and are tried again",
+            repair: "remove the cause. To give the records up, unset errors.deadletterqueue.topic.name of the group",
+        }
+        .of(ProblemKind::DeadLettersNotWritten, count);
         Some(problem)
     }
 
@@ -107,11 +108,12 @@ impl ShareGroups {
         let lost = self.lost.lock();
         let named = count_with_first(lost.len(), "share partition", self.share_partition_name(lost.first()?));
         let problem = Message {
-    fact: &format!("{STATE_TOPIC} has lost the state of {named}"),
-    consequence: "such a partition delivers nothing",
-    repair: "stop the group's members. Then run `ketcd group seek GROUP --topic TOPIC --partition N --to-earliest`, or with \
+            fact: &format!("{STATE_TOPIC} has lost the state of {named}"),
+            consequence: "such a partition delivers nothing",
+            repair: "stop the group's members. Then run `ketcd group seek GROUP --topic TOPIC --partition N --to-earliest`, or with \
                      another position",
-}.of(ProblemKind::ShareStateLost, lost.len());
+        }
+        .of(ProblemKind::ShareStateLost, lost.len());
         Some(problem)
     }
 

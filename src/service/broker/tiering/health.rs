@@ -212,11 +212,12 @@ fn behind(cx: &BrokerContext, led: &[Led]) -> Option<Problem> {
     let partitions = count_with_first(behind.len(), "partition", &behind.first()?.name);
 
     let problem = Message {
-    fact: &format!("the copying of {partitions} to the bucket is behind{}", oldest_uncopied(cx, behind.iter().copied())),
-    consequence: "the disks fill, and a restore would lack more records",
-    repair: "look for a slow store, a low remote.log.manager.copy.max.bytes.per.second, replicas that are not in sync, or a \
+        fact: &format!("the copying of {partitions} to the bucket is behind{}", oldest_uncopied(cx, behind.iter().copied())),
+        consequence: "the disks fill, and a restore would lack more records",
+        repair: "look for a slow store, a low remote.log.manager.copy.max.bytes.per.second, replicas that are not in sync, or a \
                  transaction that stays open",
-}.of(ProblemKind::RemoteCopyBehind, behind.len());
+    }
+    .of(ProblemKind::RemoteCopyBehind, behind.len());
     Some(problem)
 }
 

@@ -155,14 +155,15 @@ fn not_replaced(gone: &BTreeMap<BrokerId, usize>) -> Option<Problem> {
     let replicas = gone.values().sum();
 
     let problem = Message {
-    fact: &format!(
+        fact: &format!(
             "{} of brokers that are gone, such as broker {first}, cannot be replaced. Either the partition has no leader, or no other \
              broker is left or has room (replica.replacement.disk.percent)",
-        count(replicas, "replica")
-    ),
-    consequence: "such a partition stays under-replicated",
-    repair: "start a broker, or give the others larger disks",
-}.of(ProblemKind::ReplicasNotReplaced, replicas);
+            count(replicas, "replica")
+        ),
+        consequence: "such a partition stays under-replicated",
+        repair: "start a broker, or give the others larger disks",
+    }
+    .of(ProblemKind::ReplicasNotReplaced, replicas);
     Some(problem)
 }
 

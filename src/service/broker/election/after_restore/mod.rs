@@ -263,13 +263,14 @@ impl AfterRestore {
         let named = what.iter().take(HELD_NAMED).copied().collect::<Vec<_>>().join("; ");
 
         let problem = Message {
-    fact: "the restored metadata lacks later changes",
-    consequence: &format!("safer values are used in place of {} ({named})", count(what.len(), "restored value")),
-    repair: &format!(
+            fact: "the restored metadata lacks later changes",
+            consequence: &format!("safer values are used in place of {} ({named})", count(what.len(), "restored value")),
+            repair: &format!(
                 "`ketcd meta restore --accept` lists all, and with --yes applies them. `ketcd meta restore FILE --replace` shows how the \
                  metadata would come back from {source}, without the changes since then"
-    ),
-}.of(ProblemKind::RestoredValuesHeld, what.len());
+            ),
+        }
+        .of(ProblemKind::RestoredValuesHeld, what.len());
         Some(problem)
     }
 }
@@ -307,10 +308,11 @@ impl Waiting {
         };
 
         let problem = Message {
-    fact: "etcd was restored from a backup",
-    consequence: &format!("{named} must wait until the logs are compared"),
-    repair: &format!("{repair}. `ketcd meta restore` brings newer metadata back. {without_them}, at the price of the records that only they have"),
-}.of(ProblemKind::EtcdRolledBack, self.partitions.len());
+            fact: "etcd was restored from a backup",
+            consequence: &format!("{named} must wait until the logs are compared"),
+            repair: &format!("{repair}. `ketcd meta restore` brings newer metadata back. {without_them}, at the price of the records that only they have"),
+        }
+        .of(ProblemKind::EtcdRolledBack, self.partitions.len());
         Some(problem)
     }
 }

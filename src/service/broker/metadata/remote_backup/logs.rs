@@ -125,21 +125,23 @@ impl Writer {
 fn too_large(partitions: &[Arc<Partition>], max_bytes: u64) -> Option<Problem> {
     let named = count_with_first(partitions.len(), "partition", partitions.first()?.name());
     let problem = Message {
-    fact: &format!("remote.storage.backup.topics has {named} with more than {max_bytes} bytes"),
-    consequence: "a restore would lack the later records",
-    repair: "raise remote.storage.backup.max.bytes. Or lower the topic's segment.bytes, so that its next record lets it be compacted",
-}.of(ProblemKind::RemoteBackupIncomplete, partitions.len());
+        fact: &format!("remote.storage.backup.topics has {named} with more than {max_bytes} bytes"),
+        consequence: "a restore would lack the later records",
+        repair: "raise remote.storage.backup.max.bytes. Or lower the topic's segment.bytes, so that its next record lets it be compacted",
+    }
+    .of(ProblemKind::RemoteBackupIncomplete, partitions.len());
     Some(problem)
 }
 
 fn behind_backup(partition: &Partition) -> Problem {
     Message {
-    fact: &format!("{} has lost records that its backup in the bucket has", partition.name()),
-    consequence: "it replaces that backup when it is as long again",
-    repair: &format!(
+        fact: &format!("{} has lost records that its backup in the bucket has", partition.name()),
+        consequence: "it replaces that backup when it is as long again",
+        repair: &format!(
             "stop its producers and the brokers, and run `ketcd meta restore URL --replace --take-over`. That appends the backup from \
              offset {} on. The backup's records at offsets that the log has used again do not come back",
-        partition.log().log_end_offset()
-    ),
-}.of(ProblemKind::RemoteBackupIncomplete, 1)
+            partition.log().log_end_offset()
+        ),
+    }
+    .of(ProblemKind::RemoteBackupIncomplete, 1)
 }

@@ -53,14 +53,15 @@ impl Reports {
         let led = count_with_first(partitions.len(), "partition", partitions.first()?.name());
 
         let problem = Message {
-    fact: &format!("it leads {led} and reaches too few of the replicas"),
-    consequence: "writes with acks=all fail",
-    repair: &format!(
+            fact: &format!("it leads {led} and reaches too few of the replicas"),
+            consequence: "writes with acks=all fail",
+            repair: &format!(
                 "repair its links. If the other brokers reach each other, you can run `ketcd cluster drain {}` instead. A drain or a stop \
                  gives up the records that only this broker has taken with acks=0 or 1",
-        self.cx.id()
-    ),
-}.of(ProblemKind::LeaderCutOff, partitions.len());
+                self.cx.id()
+            ),
+        }
+        .of(ProblemKind::LeaderCutOff, partitions.len());
         Some(problem)
     }
 
@@ -109,15 +110,16 @@ impl Reports {
         let followers: BTreeSet<_> = waiting.iter().flat_map(|(_, followers)| followers).collect();
         let followers: Vec<_> = followers.iter().map(|id| format!("broker {id}")).collect();
         let problem = Message {
-    fact: &format!(
-        "writes with acks=all to {} have waited for more than {} s for {}",
-        count_with_first(waiting.len(), "partition", first),
-        LASTING.as_secs(),
-        followers.join(" and ")
-    ),
-    consequence: "they wait until the follower fetches, or leaves the ISR after replica.lag.time.max.ms",
-    repair: "check the follower's problems, and its network to this broker",
-}.of(ProblemKind::FollowersStalled, waiting.len());
+            fact: &format!(
+                "writes with acks=all to {} have waited for more than {} s for {}",
+                count_with_first(waiting.len(), "partition", first),
+                LASTING.as_secs(),
+                followers.join(" and ")
+            ),
+            consequence: "they wait until the follower fetches, or leaves the ISR after replica.lag.time.max.ms",
+            repair: "check the follower's problems, and its network to this broker",
+        }
+        .of(ProblemKind::FollowersStalled, waiting.len());
         Some(problem)
     }
 }
