@@ -12,7 +12,7 @@ use super::{BrokerConn, ClientError, StrBytes};
 use crate::protocol::error::ErrorCode;
 use crate::security::client::{BearerSettings, ClientSecurity};
 use crate::security::sasl::scram::ClientExchange;
-use crate::security::sasl::{Credentials, Mechanism, WRONG_PASSWORD};
+use crate::security::sasl::{Credentials, LoginError, Mechanism};
 use crate::types::random;
 
 /// The version of SaslHandshake after which tokens are sent in SaslAuthenticate.
@@ -151,7 +151,7 @@ impl BrokerConn {
                 let challenge = self.send_token(*mechanism, first).await?;
                 let answered = exchange.respond(&challenge.auth_bytes);
                 let (last, expected) =
-                    answered.map_err(|why| self.login_failed(*mechanism, why.to_owned()))?;
+                    answered.map_err(|why| self.login_failed(*mechanism, why.to_string()))?;
                 let response = self.send_token(*mechanism, last).await?;
                 if response.auth_bytes != expected {
                     let why = "the broker's SCRAM signature is wrong: it may be an impostor";
@@ -175,7 +175,7 @@ impl BrokerConn {
         }
         let reason = response.error_message.map(|text| text.to_string());
         if reason == Some(mechanism.wrong_password_message()) {
-            return Err(self.login_failed(mechanism, WRONG_PASSWORD.to_owned()));
+            return Err(self.login_failed(mechanism, LoginError::WrongPassword.to_string()));
         }
         let code = || ErrorCode::from_code(response.error_code).map_or("an unknown error", ErrorCode::name);
         Err(self.login_failed(mechanism, reason.unwrap_or_else(|| code().to_owned())))

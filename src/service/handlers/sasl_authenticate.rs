@@ -4,6 +4,7 @@
 //!
 //! After a failure the response is delayed, and the connection is closed. Clients get one text for an unknown user and a wrong password.
 
+use std::error::Error;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ use crate::security::oauth::Bearer;
 use crate::security::sasl::listener::SaslConfig;
 use crate::security::sasl::login::Client;
 use crate::security::sasl::scram::{ClientFirst, Hash, Verifier};
-use crate::security::sasl::{Mechanism, ServerExchange, Step, WRONG_PASSWORD};
+use crate::security::sasl::{LoginError, Mechanism, ServerExchange, Step};
 use crate::security::{Principal, Secret};
 use crate::types::{MaybeFuture, random, task};
 
@@ -98,18 +99,18 @@ fn advance(context: &RequestContext, token: &[u8]) -> MaybeFuture<LoginOutcome> 
     match exchange.advance(token, verifier, &nonce, PROCESS_KEY.as_bytes()) {
         Ok(Step::Challenge(reply, next)) => match context.connection.login.begin(next) {
             Ok(()) => respond(SaslAuthenticateResponse::default().with_auth_bytes(Bytes::from(reply))),
-            Err(error) => fail(context, mechanism, &error.to_string()),
+            Err(error) => fail(context, mechanism, &error),
         },
         Ok(Step::Done { user, is_token: false, reply }) => succeed(context, mechanism, &user, reply, None),
         Ok(Step::Done { user: id, reply, .. }) => {
             let Some(token) = context.broker.auth.token(&id) else {
-                return fail(context, mechanism, WRONG_PASSWORD);
+                return refuse(context, mechanism, &LoginError::WrongPassword);
             };
             succeed(context, mechanism, &token.owner, reply, Some(token.expires_ms))
         }
         Ok(Step::CheckToken(bearer)) => check_token(context, bearer),
         Ok(Step::Check(user, password)) => check_password(context, user, password),
-        Err(why) => fail(context, mechanism, why),
+        Err(why) => refuse(context, mechanism, &why),
     }
 }
 
@@ -121,7 +122,7 @@ fn check_password(context: &RequestContext, user: String, password: Secret) -> M
         if has_password(&context.broker, sasl, &user, password).await {
             succeed(&context, Mechanism::Plain, &user, String::new(), None).await
         } else {
-            fail(&context, Mechanism::Plain, WRONG_PASSWORD).await
+            refuse(&context, Mechanism::Plain, &LoginError::WrongPassword).await
         }
     }))
 }
@@ -152,7 +153,7 @@ async fn accepts(checks: Arc<Semaphore>, verifier: Verifier, hash: Hash, passwor
 
 fn check_token(context: &RequestContext, bearer: Bearer) -> MaybeFuture<LoginOutcome> {
     let Some(tokens) = context.connection.login.tokens().cloned() else {
-        return fail(context, Mechanism::OauthBearer, "this listener accepts no tokens");
+        return fail(context, Mechanism::OauthBearer, &LoginError::TokensNotAccepted);
     };
     let context = context.clone();
     MaybeFuture::Pending(Box::pin(async move {
@@ -161,7 +162,7 @@ fn check_token(context: &RequestContext, bearer: Bearer) -> MaybeFuture<LoginOut
                 let expires_ms = claims.expires_seconds.saturating_mul(1000);
                 succeed(&context, Mechanism::OauthBearer, &claims.user, String::new(), Some(expires_ms)).await
             }
-            Err(error) => fail(&context, Mechanism::OauthBearer, &error.to_string()).await,
+            Err(error) => fail(&context, Mechanism::OauthBearer, &error).await,
         }
     }))
 }
@@ -184,23 +185,38 @@ fn succeed(
     let expires = session.map(|session| context.broker.cx.clock.elapsed().saturating_add(session));
     let client = Client { by_token, expires, ..Principal::user(user).into() };
     if context.connection.login.succeed(client).is_err() {
-        return fail(context, mechanism, "the client wants to become another user");
+        return fail(context, mechanism, &LoginError::ChangesUser);
     }
     let session_ms = session.map_or(0, |session| i64::try_from(session.as_millis()).unwrap_or(i64::MAX));
     let response = SaslAuthenticateResponse::default().with_auth_bytes(Bytes::from(reply));
     respond(if context.version >= 1 { response.with_session_lifetime_ms(session_ms) } else { response })
 }
 
-fn fail(context: &RequestContext, mechanism: Mechanism, why: &str) -> MaybeFuture<LoginOutcome> {
+/// A wrong password gets Kafka's sentence, which programs search for.
+fn refuse(context: &RequestContext, mechanism: Mechanism, why: &LoginError) -> MaybeFuture<LoginOutcome> {
+    if *why == LoginError::WrongPassword {
+        return fail_with_message(context, mechanism, why, mechanism.wrong_password_message());
+    }
+    fail(context, mechanism, why)
+}
+
+fn fail(context: &RequestContext, mechanism: Mechanism, why: &dyn Error) -> MaybeFuture<LoginOutcome> {
+    fail_with_message(context, mechanism, why, format!("Authentication failed with {mechanism}: {why}"))
+}
+
+/// The client gets `message` after a delay, and the log gets `why`.
+fn fail_with_message(
+    context: &RequestContext,
+    mechanism: Mechanism,
+    why: &dyn Error,
+    message: String,
+) -> MaybeFuture<LoginOutcome> {
     context.connection.login.fail();
-    let message = match why {
-        WRONG_PASSWORD => mechanism.wrong_password_message(),
-        _ => format!("Authentication failed with {mechanism}: {why}"),
-    };
+
     let response = SaslAuthenticateResponse::default()
         .with_error_code(ErrorCode::SaslAuthenticationFailed.code())
         .with_error_message(Some(text(message)));
-    let reason = CloseReason::AuthenticationFailed { mechanism: mechanism.name(), reason: why.to_owned() };
+    let reason = CloseReason::AuthenticationFailed { mechanism: mechanism.name(), reason: why.to_string() };
     let delay: Duration = context.broker.broker_config().failed_authentication_delay;
     MaybeFuture::Pending(Box::pin(async move {
         tokio::time::sleep(delay).await;

@@ -62,8 +62,13 @@ impl Keys<'_> {
         let text: Option<String> =
             self.settings.value_of_listener(self.listener, Some(mechanism), name).into();
         let help = "org.apache.kafka.common.security.plain.PlainLoginModule required username=\"USER\" password=\"PASSWORD\";";
-        let report = |why: &&str| problems.push(self.problem(name, format!("{name} {why}")).help(help));
-        JaasConfig::parse(&text?).inspect_err(report).ok()
+        match JaasConfig::parse(&text?) {
+            Ok(entry) => Some(entry),
+            Err(why) => {
+                problems.push(self.problem(name, format!("{name} {why}")).help(help));
+                None
+            }
+        }
     }
 
     fn tls(&self) -> TlsSettings {

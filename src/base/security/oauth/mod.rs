@@ -20,6 +20,7 @@ use serde_json::Value;
 use tokio::sync::{Notify, watch};
 
 use super::Secret;
+use super::sasl::{Field, LoginError};
 pub use key_set::KeySet;
 
 /// How long an authentication waits for the key set if its token names an unknown key.
@@ -195,21 +196,23 @@ pub struct Bearer {
 }
 
 /// Reads the client's only message: `n,,^Aauth=Bearer TOKEN^A^A`, or with `n,a=USER,`.
-pub fn read_bearer(message: &[u8]) -> Result<Bearer, &'static str> {
-    let text = std::str::from_utf8(message).map_err(|_| "the message is not UTF-8")?;
-    let (header, fields) = text.split_once('\u{1}').ok_or("the message has no fields")?;
+pub fn read_bearer(message: &[u8]) -> Result<Bearer, LoginError> {
+    let text = std::str::from_utf8(message).map_err(|_| LoginError::NotUtf8)?;
+    let (header, fields) = text.split_once('\u{1}').ok_or(LoginError::Missing(Field::Token))?;
+
     let identity = header.strip_prefix("n,").or_else(|| header.strip_prefix("y,"));
-    let identity = identity.ok_or("the client asks for channel binding")?;
-    let acts_as = match identity.strip_suffix(',').ok_or("the header is malformed")? {
+    let identity = identity.ok_or(LoginError::ChannelBinding)?;
+    let acts_as = match identity.strip_suffix(',').ok_or(LoginError::Malformed(Field::Header))? {
         "" | "a=" => None,
-        named => Some(named.strip_prefix("a=").ok_or("the header is malformed")?),
+        named => Some(named.strip_prefix("a=").ok_or(LoginError::Malformed(Field::Header))?),
     };
     let acts_as = acts_as.map(|name| name.replace("=2C", ",").replace("=3D", "="));
+
     let token = fields.split('\u{1}').find_map(|field| field.strip_prefix("auth="));
-    let token = token.ok_or("the message has no token")?;
-    let (scheme, token) = token.split_once(' ').ok_or("the token has no type")?;
+    let token = token.ok_or(LoginError::Missing(Field::Token))?;
+    let (scheme, token) = token.split_once(' ').ok_or(LoginError::NotBearerToken)?;
     if !scheme.eq_ignore_ascii_case("bearer") {
-        return Err("the token is not a bearer token");
+        return Err(LoginError::NotBearerToken);
     }
     Ok(Bearer { token: token.trim().into(), acts_as })
 }

@@ -1,5 +1,6 @@
 //! SASL mechanisms and their exchanges. The handlers and the client for other brokers send the messages.
 
+mod error;
 pub mod jaas;
 pub mod listener;
 pub mod login;
@@ -11,8 +12,7 @@ use std::fmt;
 use self::scram::{ClientFirst, Hash, Verifier};
 use super::{Secret, oauth};
 
-/// The reason for a refused login. It does not tell whether the user exists.
-pub const WRONG_PASSWORD: &str = "wrong user or password";
+pub use error::{ChallengeError, Field, LoginError};
 
 /// A supported mechanism.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,7 +44,7 @@ impl Mechanism {
         }
     }
 
-    /// What Kafka tells a client for [`WRONG_PASSWORD`].
+    /// What Kafka tells a client for [`LoginError::WrongPassword`].
     pub fn wrong_password_message(self) -> String {
         if self == Self::Plain {
             return "Authentication failed: Invalid username or password".to_owned();
@@ -78,20 +78,21 @@ pub struct Credentials {
 }
 
 /// Reads the only message of PLAIN (RFC 4616): the user and the password.
-pub fn read_plain(message: &[u8]) -> Result<(String, Secret), &'static str> {
-    let text = std::str::from_utf8(message).map_err(|_| "the message is not UTF-8")?;
+pub fn read_plain(message: &[u8]) -> Result<(String, Secret), LoginError> {
+    let text = std::str::from_utf8(message).map_err(|_| LoginError::NotUtf8)?;
     let parts: Vec<&str> = text.split('\0').collect();
-    let [acts_as, user, password] = parts.as_slice() else {
-        return Err("the message does not have three parts");
-    };
-    if user.is_empty() || password.is_empty() {
-        return Err("the user or the password is missing");
+    let &[acts_as, user, password] = parts.as_slice() else { return Err(LoginError::NotThreeParts) };
+
+    if user.is_empty() {
+        return Err(LoginError::Missing(Field::User));
     }
-    // A client cannot act as another user (CVE-2017-12610).
+    if password.is_empty() {
+        return Err(LoginError::Missing(Field::Password));
+    }
     if !acts_as.is_empty() && acts_as != user {
-        return Err("the client wants to act as another user");
+        return Err(LoginError::ActsAsAnotherUser);
     }
-    Ok(((*user).to_owned(), (*password).into()))
+    Ok((user.to_owned(), password.into()))
 }
 
 /// The server's side of an exchange, between two messages of the client.
@@ -139,7 +140,7 @@ impl ServerExchange {
         verifier: impl FnOnce(Hash, &ClientFirst) -> Option<Verifier>,
         nonce: &str,
         process_key: &[u8],
-    ) -> Result<Step, &'static str> {
+    ) -> Result<Step, LoginError> {
         match self {
             Self::Begun(Mechanism::Plain) => {
                 read_plain(message).map(|(user, password)| Step::Check(user, password))
@@ -194,6 +195,6 @@ mod tests {
         assert_eq!(known.len(), unknown.len());
         assert_eq!(step("unknown"), Step::Challenge(unknown, exchange.clone()), "the salt stays the same");
         let proof = b"c=biws,r=abcdef,p=AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=";
-        assert_eq!(exchange.advance(proof, |_, _| None, "", b""), Err("wrong user or password"));
+        assert_eq!(exchange.advance(proof, |_, _| None, "", b""), Err(LoginError::WrongPassword));
     }
 }

@@ -7,6 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use ring::{digest, hmac, pbkdf2};
 use subtle::ConstantTimeEq as _;
 
+use super::{ChallengeError, Field, LoginError};
 use crate::security::Secret;
 use crate::types::enumeration;
 
@@ -138,28 +139,28 @@ pub struct ClientFirst {
 }
 
 impl ClientFirst {
-    pub fn parse(message: &[u8]) -> Result<Self, &'static str> {
-        let text = std::str::from_utf8(message).map_err(|_| "the first message is not UTF-8")?;
-        let mut parts = text.splitn(3, ',');
-        let (Some(binding), Some(acts_as), Some(bare)) = (parts.next(), parts.next(), parts.next()) else {
-            return Err("the first message has no header");
-        };
+    pub fn parse(message: &[u8]) -> Result<Self, LoginError> {
+        let text = std::str::from_utf8(message).map_err(|_| LoginError::NotUtf8)?;
+        let (binding, rest) = text.split_once(',').ok_or(LoginError::Missing(Field::Header))?;
+        let (acts_as, bare) = rest.split_once(',').ok_or(LoginError::Missing(Field::Header))?;
         if !["n", "y"].contains(&binding) {
-            return Err("channel binding is not supported");
+            return Err(LoginError::ChannelBinding);
         }
+
         let mut fields = bare.split(',');
         let mut next_field = |prefix: &str| fields.next().and_then(|field| field.strip_prefix(prefix));
-        let user = next_field("n=").ok_or("the first message has no user")?;
-        let nonce = next_field("r=").ok_or("the first message has no nonce")?;
-        let user = unescaped(user).ok_or("the user's name is malformed")?;
-        // A client cannot act as another user (CVE-2017-12610).
-        if !acts_as.is_empty() && acts_as.strip_prefix("a=").and_then(unescaped).as_ref() != Some(&user) {
-            return Err("the client wants to act as another user");
-        }
+        let user = next_field("n=").ok_or(LoginError::Missing(Field::User))?;
+        let nonce = next_field("r=").ok_or(LoginError::Missing(Field::Nonce))?;
         let is_token = fields.any(|field| field == "tokenauth=true");
-        if nonce.is_empty() || !nonce.bytes().all(|byte| byte.is_ascii_graphic()) {
-            return Err("the nonce is malformed");
+
+        let user = unescaped(user).ok_or(LoginError::Malformed(Field::User))?;
+        if !acts_as.is_empty() && acts_as.strip_prefix("a=").and_then(unescaped).as_ref() != Some(&user) {
+            return Err(LoginError::ActsAsAnotherUser);
         }
+        if nonce.is_empty() || !nonce.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err(LoginError::Malformed(Field::Nonce));
+        }
+
         let header = format!("{binding},{acts_as},");
         Ok(Self { user, is_token, nonce: nonce.to_owned(), header, bare: bare.to_owned() })
     }
@@ -191,25 +192,27 @@ impl ServerExchange {
     }
 
     /// Checks the client's last message. Returns the server's, which proves that the server knows the user.
-    pub fn finish(&self, message: &[u8]) -> Result<String, &'static str> {
-        let text = std::str::from_utf8(message).map_err(|_| "the last message is not UTF-8")?;
-        let (without_proof, proof) = text.rsplit_once(",p=").ok_or("the last message has no proof")?;
+    pub fn finish(&self, message: &[u8]) -> Result<String, LoginError> {
+        let text = std::str::from_utf8(message).map_err(|_| LoginError::NotUtf8)?;
+        let (without_proof, proof) = text.rsplit_once(",p=").ok_or(LoginError::Missing(Field::Proof))?;
+
         let mut fields = without_proof.split(',');
         if fields.next().and_then(|field| field.strip_prefix("c=")) != Some(&self.binding) {
-            return Err("the last message has another header than the first one");
+            return Err(LoginError::Changed(Field::Header));
         }
         // Without this check, an attacker could repeat the messages of another exchange (CVE-2024-56128).
         // librdkafka before 2.6.1 sends its own part twice.
         let repeated = fields.next().and_then(|field| field.strip_prefix("r=")?.strip_suffix(&self.nonce));
         if !repeated.is_some_and(|repeated| repeated.is_empty() || repeated == self.client_nonce) {
-            return Err("the last message has another nonce than the first one");
+            return Err(LoginError::Changed(Field::Nonce));
         }
-        let proof = STANDARD.decode(proof).map_err(|_| "the proof is not base64")?;
+
+        let proof = STANDARD.decode(proof).map_err(|_| LoginError::Malformed(Field::Proof))?;
         let signed = format!("{},{without_proof}", self.messages);
         let signature = self.hash.sign(&self.verifier.stored_key, signed.as_bytes());
-        let client_key = xor(&proof, &signature).ok_or("the proof has another length")?;
+        let client_key = xor(&proof, &signature).ok_or(LoginError::Malformed(Field::Proof))?;
         if !bool::from(self.hash.digest(&client_key).ct_eq(&self.verifier.stored_key)) {
-            return Err(super::WRONG_PASSWORD);
+            return Err(LoginError::WrongPassword);
         }
         Ok(format!("v={}", STANDARD.encode(self.hash.sign(&self.verifier.server_key, signed.as_bytes()))))
     }
@@ -233,21 +236,25 @@ impl ClientExchange {
     }
 
     /// Returns the last message, and the one that the server must answer.
-    pub fn respond(&self, message: &[u8]) -> Result<(String, String), &'static str> {
-        let text = std::str::from_utf8(message).map_err(|_| "the response is not UTF-8")?;
+    pub fn respond(&self, message: &[u8]) -> Result<(String, String), ChallengeError> {
+        let text = std::str::from_utf8(message).map_err(|_| ChallengeError::NotUtf8)?;
         let value = |name: &str| text.split(',').find_map(|part| part.strip_prefix(name));
-        let nonce = value("r=").filter(|nonce| nonce.starts_with(&self.nonce)).ok_or("another nonce")?;
-        let salt = value("s=").and_then(|salt| STANDARD.decode(salt).ok()).ok_or("no salt")?;
-        let iterations = value("i=").and_then(|count| count.parse().ok()).ok_or("no iterations")?;
+        let nonce =
+            value("r=").filter(|nonce| nonce.starts_with(&self.nonce)).ok_or(ChallengeError::OtherNonce)?;
+        let salt = value("s=").and_then(|salt| STANDARD.decode(salt).ok()).ok_or(ChallengeError::NoSalt)?;
+        let iterations =
+            value("i=").and_then(|count| count.parse().ok()).ok_or(ChallengeError::NoIterations)?;
         if !(1..=ITERATIONS_MAX).contains(&iterations) {
-            return Err("too many iterations");
+            return Err(ChallengeError::TooManyIterations);
         }
+
         let salted = self.hash.salted(self.password.reveal(), &salt, iterations);
         let client_key = self.hash.sign(&salted, b"Client Key");
         let without_proof = format!("c={},r={nonce}", STANDARD.encode("n,,"));
         let signed = format!("{},{text},{without_proof}", self.bare);
         let signature = self.hash.sign(&self.hash.digest(&client_key), signed.as_bytes());
         let proof = xor(&client_key, &signature).unwrap_or_default();
+
         let server_key = self.hash.sign(&salted, b"Server Key");
         let expected = format!("v={}", STANDARD.encode(self.hash.sign(&server_key, signed.as_bytes())));
         Ok((format!("{without_proof},p={}", STANDARD.encode(proof)), expected))
@@ -299,7 +306,7 @@ mod tests {
         assert_eq!(server.finish(last.as_bytes()), Ok(expected));
     }
 
-    fn login(password: &str, change: impl Fn(String) -> String) -> Result<String, &'static str> {
+    fn login(password: &str, change: impl Fn(String) -> String) -> Result<String, LoginError> {
         let verifier = Verifier::of_password(Hash::Sha512, "right", b"salt", ITERATIONS);
         let (client, first) = ClientExchange::begin(Hash::Sha512, "a,b=c", &password.into(), "abc");
         let first = ClientFirst::parse(first.as_bytes()).unwrap();
@@ -311,12 +318,21 @@ mod tests {
     #[test]
     fn wrong_password_nonce_or_header_is_refused() {
         assert!(login("right", |last| last).is_ok());
-        assert_eq!(login("wrong", |last| last), Err("wrong user or password"));
-        assert!(login("right", |last| last.replace("r=abcdef", "r=abcdeg")).unwrap_err().contains("nonce"));
-        assert!(login("right", |last| last.replace("r=abc", "r=abdabc")).unwrap_err().contains("nonce"));
+        assert_eq!(login("wrong", |last| last), Err(LoginError::WrongPassword));
+        assert_eq!(
+            login("right", |last| last.replace("r=abcdef", "r=abcdeg")),
+            Err(LoginError::Changed(Field::Nonce))
+        );
+        assert_eq!(
+            login("right", |last| last.replace("r=abc", "r=abdabc")),
+            Err(LoginError::Changed(Field::Nonce))
+        );
         let unsigned = login("right", |last| last.replace("r=abc", "r=abcabc"));
-        assert_eq!(unsigned, Err("wrong user or password"), "librdkafka's nonce must be signed");
-        assert!(login("right", |last| last.replace("c=biws", "c=eSws")).unwrap_err().contains("header"));
+        assert_eq!(unsigned, Err(LoginError::WrongPassword), "librdkafka's nonce must be signed");
+        assert_eq!(
+            login("right", |last| last.replace("c=biws", "c=eSws")),
+            Err(LoginError::Changed(Field::Header))
+        );
         assert!(login("right", |last| last.replace(",p=", ",p=AAAA")).is_err());
     }
 

@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::JaasConfig;
-use super::reader::{Reader, Syntax};
+use super::reader::{Reader, Syntax, SyntaxError};
 use crate::security::sasl::Mechanism;
 
 /// The variables whose options Kafka's scripts pass to the JVM, the one that wins first.
@@ -17,7 +17,7 @@ pub enum JaasFileError {
     #[error("the JAAS file {} cannot be read: {cause}", path.display())]
     Unreadable { path: PathBuf, cause: io::Error },
     #[error("the JAAS file {} {mistake}, in line {line}", path.display())]
-    Malformed { path: PathBuf, mistake: &'static str, line: usize },
+    Malformed { path: PathBuf, mistake: SyntaxError, line: usize },
 }
 
 /// Where the file is.

@@ -11,6 +11,7 @@ use self::reader::{Reader, Syntax};
 use crate::security::Secret;
 
 pub use file::{JaasFile, JaasLocation};
+pub use reader::SyntaxError;
 
 /// One entry, such as `org.apache.kafka.common.security.plain.PlainLoginModule required username="a" password="b";`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,8 +22,8 @@ pub struct JaasConfig {
 }
 
 impl JaasConfig {
-    /// Parses an entry. Whatever Java accepts has the meaning that it has there. An error is the end of a sentence about the text.
-    pub fn parse(text: &str) -> Result<Self, &'static str> {
+    /// Parses an entry. Whatever Java accepts has the meaning that it has there.
+    pub fn parse(text: &str) -> Result<Self, SyntaxError> {
         Reader::new(text, Syntax::Java)
             .only_entry()
             .or_else(|_| Reader::new(text, Syntax::Lenient).only_entry())

@@ -17,6 +17,31 @@ pub enum Syntax {
     Lenient,
 }
 
+/// Why a text is not JAAS. A message is the end of a sentence that begins with the name of the text.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum SyntaxError {
+    #[error("has more than one login module")]
+    SeveralModules,
+    #[error("has a section without a name")]
+    SectionWithoutName,
+    #[error("has no {{ after the name of a section")]
+    SectionWithoutBrace,
+    #[error("has two sections with the same name")]
+    RepeatedSection,
+    #[error("has no login module")]
+    NoModule,
+    #[error("has no control flag, such as required, after the module")]
+    NoControlFlag,
+    #[error("has neither an option nor a semicolon where one is expected")]
+    NoOptionOrSemicolon,
+    #[error("has an option without =")]
+    OptionWithoutEquals,
+    #[error("has an option without a value")]
+    OptionWithoutValue,
+    #[error("has a quotation mark without its end")]
+    OpenQuote,
+}
+
 pub struct Reader<'t> {
     rest: &'t str,
     syntax: Syntax,
@@ -32,18 +57,18 @@ impl<'t> Reader<'t> {
         self.rest
     }
 
-    pub fn only_entry(&mut self) -> Result<JaasConfig, &'static str> {
+    pub fn only_entry(&mut self) -> Result<JaasConfig, SyntaxError> {
         let entry = self.entry()?;
-        if self.is_at_end() { Ok(entry) } else { Err("has more than one login module") }
+        if self.is_at_end() { Ok(entry) } else { Err(SyntaxError::SeveralModules) }
     }
 
     /// Reads `NAME { ENTRY... };` up to the end of the text.
-    pub fn sections(&mut self) -> Result<BTreeMap<String, Vec<JaasConfig>>, &'static str> {
+    pub fn sections(&mut self) -> Result<BTreeMap<String, Vec<JaasConfig>>, SyntaxError> {
         let mut sections = BTreeMap::new();
         while !self.is_at_end() {
-            let name = self.name()?.ok_or("has a section without a name")?;
+            let name = self.name()?.ok_or(SyntaxError::SectionWithoutName)?;
             if !self.take_symbol("{") {
-                return Err("has no { after the name of a section");
+                return Err(SyntaxError::SectionWithoutBrace);
             }
 
             let mut entries = Vec::new();
@@ -53,24 +78,24 @@ impl<'t> Reader<'t> {
             self.take_symbol(";");
 
             if sections.insert(name, entries).is_some() {
-                return Err("has two sections with the same name");
+                return Err(SyntaxError::RepeatedSection);
             }
         }
         Ok(sections)
     }
 
-    fn entry(&mut self) -> Result<JaasConfig, &'static str> {
-        let class = self.name()?.ok_or("has no login module")?;
+    fn entry(&mut self) -> Result<JaasConfig, SyntaxError> {
+        let class = self.name()?.ok_or(SyntaxError::NoModule)?;
         let flag = self.name()?.unwrap_or_default().to_ascii_lowercase();
         if !CONTROL_FLAGS.contains(&flag.as_str()) {
-            return Err("has no control flag, such as required, after the module");
+            return Err(SyntaxError::NoControlFlag);
         }
 
         let mut options = BTreeMap::new();
         while !self.take_end_of_entry() {
-            let name = self.name()?.ok_or("has neither an option nor a semicolon where one is expected")?;
+            let name = self.name()?.ok_or(SyntaxError::NoOptionOrSemicolon)?;
             if !self.take_symbol("=") {
-                return Err("has an option without =");
+                return Err(SyntaxError::OptionWithoutEquals);
             }
             options.insert(name, self.value()?.into());
         }
@@ -88,7 +113,7 @@ impl<'t> Reader<'t> {
     }
 
     /// A word or a quoted text; `None` if something else comes next.
-    fn name(&mut self) -> Result<Option<String>, &'static str> {
+    fn name(&mut self) -> Result<Option<String>, SyntaxError> {
         self.skip_blanks_and_comments();
         if let Some(quote) = self.take_quote() {
             return self.quoted(quote).map(Some);
@@ -103,9 +128,9 @@ impl<'t> Reader<'t> {
         Ok(if word.is_empty() { None } else { Some(word.to_owned()) })
     }
 
-    fn value(&mut self) -> Result<String, &'static str> {
+    fn value(&mut self) -> Result<String, SyntaxError> {
         if self.syntax == Syntax::Java {
-            return self.name()?.ok_or("has an option without a value");
+            return self.name()?.ok_or(SyntaxError::OptionWithoutValue);
         }
 
         let blanks = self.take_while(char::is_whitespace);
@@ -129,10 +154,10 @@ impl<'t> Reader<'t> {
     }
 
     /// The text up to the closing `quote`. For Java, the end of the line closes it too.
-    fn quoted(&mut self, quote: &str) -> Result<String, &'static str> {
+    fn quoted(&mut self, quote: &str) -> Result<String, SyntaxError> {
         let mut text = String::new();
         while !self.take(quote) {
-            match self.take_character().ok_or("has a quotation mark without its end")? {
+            match self.take_character().ok_or(SyntaxError::OpenQuote)? {
                 '\n' | '\r' if self.syntax == Syntax::Java => break,
                 '\\' => text.extend(self.escaped()),
                 character => text.push(character),
