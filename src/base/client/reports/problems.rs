@@ -115,7 +115,7 @@ enumeration! {
         ///
         /// Repair: [Remove the cause](failures.md#a-log-cannot-be-written) that the message names.
         LogsNotOpened => "logs_not_opened",
-        /// etcd does not respond.
+        /// etcd does not respond, or has come back without the cluster's metadata.
         ///
         /// Repair: [Check etcd and the network to it](failures.md#etcd-is-unreachable).
         EtcdUnreachable => "etcd_unreachable",

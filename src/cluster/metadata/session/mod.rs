@@ -37,6 +37,8 @@ pub struct SessionState {
     pub outage: Option<Duration>,
     /// Why etcd does not respond, or why this broker refuses its responses.
     pub why: Option<String>,
+    /// etcd has responded with a state that this broker does not accept, such as an empty or an older one.
+    pub is_refused: bool,
     /// The deadline of the lease has passed, or the registration is gone: other brokers may treat this broker as dead.
     pub fenced: bool,
     /// Time left until that deadline.
@@ -305,7 +307,8 @@ impl Session {
     }
 
     fn check_registration(&self, image: &ClusterImage) {
-        let (Some(broker), epoch) = (self.broker(), self.epoch()) else { return };
+        let Some(broker) = self.broker() else { return };
+        let epoch = self.epoch();
         if image.revision >= epoch.get() && image.brokers.get(&broker).map(|live| live.epoch) != Some(epoch) {
             self.lose(epoch);
         }
@@ -333,6 +336,7 @@ impl Session {
             lease: self.lease(),
             reachable: outage.is_none(),
             outage,
+            is_refused: refusal.is_some(),
             why: refusal.or_else(|| outages.cause()),
             fenced: self.is_fenced(),
             remaining: self.remaining(),

@@ -35,10 +35,21 @@ impl Reports {
 
 fn of_session(session: &SessionState, database: &EtcdDatabase) -> Option<Problem> {
     match session.outage {
+        Some(_) if session.is_refused => Some(refused_state(session)),
         Some(outage) => Some(unreachable(session, outage)),
         None if session.fenced => Some(fenced(session, database)),
         None => None,
     }
+}
+
+/// The outage of an etcd that comes back empty or older lasts until an operator acts, although etcd responds.
+fn refused_state(session: &SessionState) -> Problem {
+    Message {
+        fact: "this broker refuses the metadata in etcd",
+        consequence: "produce with acks=all and fetch go on. Changes and failovers wait",
+        repair: session.why.as_deref().unwrap_or_default(),
+    }
+    .of(ProblemKind::EtcdUnreachable, 1)
 }
 
 fn unreachable(session: &SessionState, outage: Duration) -> Problem {
@@ -200,6 +211,7 @@ mod tests {
             reachable: outage.is_none(),
             outage: outage.map(Duration::from_secs),
             why: outage.map(|_| "connection refused".to_owned()),
+            is_refused: false,
             fenced,
             remaining: Duration::ZERO,
             controller: None,
@@ -215,6 +227,15 @@ mod tests {
         assert_eq!(kind(Some(1), false), Some(ProblemKind::EtcdUnreachable));
         assert_eq!(kind(Some(30), true), Some(ProblemKind::EtcdUnreachable));
         assert_eq!(kind(None, true), Some(ProblemKind::Fenced));
+    }
+
+    #[test]
+    fn etcd_that_comes_back_empty_is_not_called_unreachable() {
+        let why = Some("etcd holds cluster none; run `ketcd meta restore`".to_owned());
+        let session = SessionState { why, is_refused: true, ..session(Some(30), true) };
+
+        let text = of_session(&session, &EtcdDatabase::default()).unwrap().text;
+        assert!(text.ends_with("run `ketcd meta restore`.") && !text.contains("unreachable"), "{text}");
     }
 
     #[test]
