@@ -58,7 +58,7 @@ impl Cluster {
         self.brokers.iter().map(|broker| broker.cpu_time()).sum()
     }
 
-    /// Waits until the brokers have finished their work in the background, but not for ever.
+    /// Waits until the brokers have finished their work in the background. If that takes too long, it says so and returns.
     pub fn wait_until_idle(&self) {
         for _ in 0..BUSY_SECONDS_MAX {
             let before = self.cpu_time();
@@ -67,6 +67,7 @@ impl Cluster {
                 return;
             }
         }
+        eprintln!("the brokers are still busy after {BUSY_SECONDS_MAX} s, which slows the next measurement");
     }
 }
 

@@ -7,4 +7,4 @@
 pub mod log;
 pub mod tier;
 
-use ketcd_base::{config, protocol, security, sys, telemetry, types};
+use ketcd_base::{client, config, protocol, security, sys, telemetry, types};

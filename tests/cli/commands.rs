@@ -241,7 +241,7 @@ fn meta_commands_show_keys_changes_and_audit_entries() {
     assert!(shown.starts_with("KEY") && shown.contains(&format!("topics/name/{topic}")), "{shown}");
     let change: Value = serde_json::from_str(&watch.wait_for_line(0, topic)).unwrap();
     assert!(change["mod_revision"].as_i64() > revision, "{change}");
-    let audited = format!("created topic {topic} with 1 partitions");
+    let audited = format!("created topic {topic} with 1 partition");
     let entry: Value = serde_json::from_str(&watch.wait_for_line(0, &audited)).unwrap();
     assert!(entry["key"].as_str().unwrap().contains("/audit/"), "{entry}");
     assert!(entry.to_string().contains("ketcd-cli@127.0.0.1"), "{entry}");

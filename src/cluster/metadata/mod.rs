@@ -26,6 +26,7 @@ pub mod keys;
 mod options;
 mod outage;
 pub mod restore;
+pub mod restored_offsets;
 mod session;
 mod state_file;
 pub mod tiers;

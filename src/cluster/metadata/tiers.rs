@@ -134,7 +134,7 @@ fn invalid_entry(name: &str) -> ValueError {
     ValueError::Malformed { why: format!("its entry {name} is missing or invalid") }
 }
 
-fn restored_log_entry((topic, partition): (TopicId, i32)) -> String {
+fn restored_log_entry(topic: TopicId, partition: i32) -> String {
     format!("{RESTORED_LOG}{topic}.{partition}")
 }
 
@@ -183,12 +183,14 @@ pub fn end_restore(entries: &mut Entries) {
 
 pub fn set_restored_logs(entries: &mut Entries, ends: &BTreeMap<(TopicId, i32), Offset>) {
     entries.retain(|name, _| !name.starts_with(RESTORED_LOG));
-    entries.extend(ends.iter().map(|(partition, end)| (restored_log_entry(*partition), end.to_string())));
+    for (&(topic, partition), end) in ends {
+        entries.insert(restored_log_entry(topic, partition), end.to_string());
+    }
 }
 
 pub fn remove_restored_logs(entries: &mut Entries, partitions: &[(TopicId, i32)]) {
-    for partition in partitions {
-        entries.remove(&restored_log_entry(*partition));
+    for &(topic, partition) in partitions {
+        entries.remove(&restored_log_entry(topic, partition));
     }
 }
 

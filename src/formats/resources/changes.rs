@@ -23,7 +23,8 @@ pub async fn apply_plan(
     peer: &mut BrokerConn,
     plan: &mut Plan,
     present: &Current,
-    (owner, owners): (&str, Option<&Owners>),
+    owner: &str,
+    owners: Option<&Owners>,
     mut done: impl FnMut(&Change),
 ) {
     let mut edits = Edits::new();

@@ -14,7 +14,7 @@ use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
 use super::dispatch::outcome::{check_once, timeout};
 use super::dispatch::quotas::MutationQuota;
 use super::dispatch::wire::{repeated, topic_name};
-use crate::broker::admin::topics::Deletions;
+use crate::broker::admin::delete_topics::Deletions;
 use crate::broker::errors::ApiError;
 use crate::metadata::image::ClusterImage;
 use crate::protocol::error::ErrorCode;

@@ -25,6 +25,7 @@ use crate::client::reports::{TIERS, WHY};
 use crate::config::key::Kind;
 use crate::config::{ConfigRow, ConfigSource};
 use crate::metadata::image::ConfigEntity;
+use crate::metadata::keys::Applied;
 use crate::protocol::error::ErrorCode;
 use crate::resources::owners::stored;
 use crate::types::TopicPartition;
@@ -140,8 +141,7 @@ fn rows(
         | ConfigEntity::Token(_)
         | ConfigEntity::Tier(_)
         | ConfigEntity::RemoteStore
-        | ConfigEntity::RestoredOffsets(..)
-        | ConfigEntity::RestoredStartOffsets(..)
+        | ConfigEntity::RestoredOffsets(_)
         | ConfigEntity::Quota(_) => Err(ApiError::invalid("client metrics have no configuration here")),
     }
 }
@@ -156,12 +156,7 @@ async fn without_keys(
     let asked = keys.find_map(|key| Some((key, WHY.argument_in(key)?.parse::<usize>().ok()?)));
     let image = context.broker.image();
     match (entity(access, resource)?, asked) {
-        (ConfigEntity::Applied(name), _) if name == stored::OBJECT => {
-            Ok(stored::all_entries(image.configs.iter().filter_map(|(entity, entries)| match entity {
-                ConfigEntity::Applied(name) => Some((name, &**entries)),
-                _ => None,
-            })))
-        }
+        (ConfigEntity::Applied(Applied::Everything), _) => Ok(stored::all_entries(&image)),
         (entity @ ConfigEntity::Applied(_), _) => Ok(entries(&image, &entity).clone().into_iter().collect()),
         (ConfigEntity::Topic(name), Some((key, index))) => {
             // The audit trail names other clients.

@@ -21,6 +21,7 @@ use crate::client::reports::{Message, Problem, ProblemKind};
 use crate::handlers::dispatch::in_process;
 use crate::metadata::MetadataError;
 use crate::metadata::image::ConfigEntity;
+use crate::metadata::keys::Applied;
 use crate::resources::Configs;
 use crate::resources::changes::apply_plan;
 use crate::resources::current::{Current, Defaults};
@@ -169,7 +170,7 @@ async fn round(broker: &Arc<Broker>, folder: &Path, known: &mut ApplyState) -> R
         (files, digest)
     });
     let failed = |error: &dyn std::fmt::Display| NotApplied { count: 1, first_cause: error.to_string() };
-    let saved = entries(&image, &ConfigEntity::Applied(String::new()));
+    let saved = entries(&image, &ConfigEntity::Applied(Applied::Progress));
     if saved.is_empty() && files.documents == 0 {
         return Ok(());
     }
@@ -198,7 +199,10 @@ async fn round(broker: &Arc<Broker>, folder: &Path, known: &mut ApplyState) -> R
 }
 
 async fn save(broker: &Broker, entries: Configs) -> Result<(), MetadataError> {
-    broker.cx.edit_config(ConfigEntity::Applied(String::new()), move |saved| saved.clone_from(&entries)).await
+    broker
+        .cx
+        .edit_config(ConfigEntity::Applied(Applied::Progress), move |saved| saved.clone_from(&entries))
+        .await
 }
 
 /// Logs what a round has done, and returns what has failed.
@@ -231,10 +235,10 @@ async fn apply(broker: &Arc<Broker>, files: &Files, work: &Work) -> Result<Plan,
     plan.changes.retain(|change| work.includes(change));
     stored::take_over_earlier_lists(&mut peer, &owners).await?;
     if is_first {
-        stored::write(&mut peer, &owners.before(OWNER, (wanted, &present), &plan, true)).await?;
+        stored::write(&mut peer, &owners.before(OWNER, wanted, &present, &plan, true)).await?;
     }
     // The handlers log each change.
-    apply_plan(&mut peer, &mut plan, &present, (OWNER, Some(&owners)), |_: &Change| {}).await;
+    apply_plan(&mut peer, &mut plan, &present, OWNER, Some(&owners), |_: &Change| {}).await;
     Ok(plan)
 }
 

@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout};
 
 use super::backup::{self, Version};
 use super::connect::lifecycle::Lifecycle;
-use super::connect::{Checksums, Connection, connect, refuses_checksums};
+use super::connect::{Checksums, Connection, SetupWarning, connect, refuses_checksums};
 use super::error::{TierError, TierResult};
 use super::upload::Upload;
 use crate::config::StoreConfig;
@@ -66,7 +66,10 @@ impl Marker {
 
     fn parse(name: &str) -> Option<Self> {
         let (cluster_id, store_id) = name.rsplit_once('/')?.1.rsplit_once('.')?;
-        (!cluster_id.is_empty()).then(|| Self { cluster_id: cluster_id.into(), store_id: store_id.into() })
+        if cluster_id.is_empty() {
+            return None;
+        }
+        Some(Self { cluster_id: cluster_id.into(), store_id: store_id.into() })
     }
 }
 
@@ -93,16 +96,21 @@ pub trait Bucket {
 /// The configured store. It connects at its first call, so a broker starts without it.
 pub struct Store {
     config: StoreConfig,
-    connection: tokio::sync::Mutex<Option<(Arc<Connection>, Instant)>>,
+    connection: tokio::sync::Mutex<Option<Connected>>,
     calls: Semaphore,
     owner: Mutex<Owner>,
     checksums: Mutex<Checksums>,
     /// Those of the last connection.
-    warnings: Mutex<Vec<String>>,
+    warnings: Mutex<Vec<SetupWarning>>,
     /// Set when the marker is missing. Whatever was written before may be missing too.
     pub was_wrong: AtomicBool,
     /// The bucket had no later metadata than this process. [`Bucket::check`] looks again only when this is cleared.
     is_current: AtomicBool,
+}
+
+struct Connected {
+    connection: Arc<Connection>,
+    since: Instant,
 }
 
 /// What the cluster's metadata says about its bucket.
@@ -147,7 +155,7 @@ impl Store {
     }
 
     /// What does not work as the settings may suggest, as far as the calls so far have shown.
-    pub fn warnings(&self) -> Vec<String> {
+    pub fn warnings(&self) -> Vec<SetupWarning> {
         self.warnings.lock().clone()
     }
 
@@ -196,13 +204,18 @@ impl Store {
 
     /// Outdated metadata would apply its retention to the bucket, and replace the later backups (rule R7).
     async fn check_current(&self, folder: &str) -> TierResult {
-        if !self.is_current.load(Ordering::Relaxed) && !self.is_read_only() {
-            // ORDER: a backup is noted before it is written, so the listing comes first.
-            if backup::list(self, folder).await?.first() > Some(&self.owner.lock().last_backup.name(folder)) {
-                return Err(TierError::Outdated);
-            }
-            self.is_current.store(true, Ordering::Relaxed);
+        if self.is_current.load(Ordering::Relaxed) || self.is_read_only() {
+            return Ok(());
         }
+
+        // ORDER: a backup is noted before it is written, so the listing comes first.
+        let backups = backup::list(self, folder).await?;
+        let last_noted = self.owner.lock().last_backup.name(folder);
+        if backups.first().is_some_and(|newest| *newest > last_noted) {
+            return Err(TierError::Outdated);
+        }
+
+        self.is_current.store(true, Ordering::Relaxed);
         Ok(())
     }
 
@@ -247,29 +260,41 @@ impl Store {
                 Ok(value) => Ok(value),
                 Err(object_store::Error::NotFound { .. }) => Err(TierError::Missing(name.to_owned())),
                 Err(error) => {
-                    self.connection.lock().await.take_if(|(_, since)| since.elapsed() > CONNECT_AGAIN);
+                    self.connection
+                        .lock()
+                        .await
+                        .take_if(|connected| connected.since.elapsed() > CONNECT_AGAIN);
                     Err(TierError::Store(connection.describe(&error)))
                 }
             }
         });
+
         events::REMOTE_REQUESTS.count();
-        let timed_out = |_| Err(TierError::Store(format!("the store did not respond within {limit:?}")));
-        called.await.unwrap_or_else(timed_out).inspect_err(|_| events::REMOTE_ERRORS.count())
+        let outcome = match called.await {
+            Ok(outcome) => outcome,
+            Err(_) => Err(TierError::Store(format!("the store did not respond within {limit:?}"))),
+        };
+        if outcome.is_err() {
+            events::REMOTE_ERRORS.count();
+        }
+        outcome
     }
 
     async fn connection(&self) -> TierResult<Arc<Connection>> {
         let mut known = self.connection.lock().await;
-        if let Some((connection, _)) = &*known {
-            return Ok(Arc::clone(connection));
+        if let Some(connected) = &*known {
+            return Ok(Arc::clone(&connected.connection));
         }
 
         let config = self.config.clone();
         let checksums = self.checksums.lock().clone();
         let connected = task::spawn_blocking(move || connect(&config, &checksums)).await;
         let connected = connected.map_err(|panic| TierError::Store(panic.to_string()))?;
-        let connection = connected.map_err(|error| TierError::Store(error.to_string()))?;
+        let connection = Arc::new(connected.map_err(|error| TierError::Store(error.to_string()))?);
+
         self.warnings.lock().clone_from(&connection.warnings);
-        Ok(Arc::clone(&known.insert((Arc::new(connection), Instant::now())).0))
+        *known = Some(Connected { connection: Arc::clone(&connection), since: Instant::now() });
+        Ok(connection)
     }
 }
 
@@ -362,15 +387,20 @@ impl Bucket for Store {
     }
 
     async fn check(&self) -> TierResult {
-        let no_url = || TierError::Store("this broker has no remote.storage.url".to_owned());
-        self.config.url.as_ref().ok_or_else(no_url)?;
-        let marker = self.owner.lock().marker.clone().ok_or(TierError::NotMarked)?;
-        let found = self.get(&marker.name()).await;
-        if let Err(TierError::Missing(name)) = found {
-            self.was_wrong.store(true, Ordering::Relaxed);
-            return Err(TierError::WrongBucket(name));
+        if self.config.url.is_none() {
+            return Err(TierError::Store("this broker has no remote.storage.url".to_owned()));
         }
-        found?;
+
+        let marker = self.owner.lock().marker.clone().ok_or(TierError::NotMarked)?;
+        match self.get(&marker.name()).await {
+            Ok(_) => {}
+            Err(TierError::Missing(name)) => {
+                self.was_wrong.store(true, Ordering::Relaxed);
+                return Err(TierError::WrongBucket(name));
+            }
+            Err(error) => return Err(error),
+        }
+
         self.check_current(&backup::metadata_folder(&marker.cluster_id)).await
     }
 }

@@ -1,10 +1,12 @@
 //! `ketcd apply` and `ketcd export`: topics, users, ACLs and quotas as files.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use crate::admin::topic::usage::UsageQuery;
 use crate::cli::prelude::*;
 use crate::cli::terminal::input::stdin_text;
+use crate::cli::topic::delete::size_line;
 use crate::cli::topic::tiers::mention_bucket;
 use crate::client::admin::AdminError;
 use crate::client::admin::configs::Resource;
@@ -97,12 +99,12 @@ pub async fn apply(args: ApplyArgs) -> Outcome {
             confirm(args.yes, "delete these, and all records of the topics among them")?;
         }
         if let Some(known) = &owners
-            && let Err(error) = store_claims(&mut cluster, known, (wanted, &present), &plan, &args).await
+            && let Err(error) = store_claims(&mut cluster, known, wanted, &present, &plan, &args).await
         {
             without_owners(error, false, &mut plan.notes)?;
             owners = None;
         }
-        changes::apply_plan(&mut cluster.first, &mut plan, &present, (&args.owner, owners.as_ref()), show)
+        changes::apply_plan(&mut cluster.first, &mut plan, &present, &args.owner, owners.as_ref(), show)
             .await;
     }
     plan.notes.iter().skip(printed_notes).for_each(|text| remark("note", text));
@@ -127,12 +129,13 @@ async fn read_cluster(cluster: &mut Cluster, wanted: &Desired, args: &ApplyArgs)
 async fn store_claims(
     cluster: &mut Cluster,
     owners: &Owners,
-    compared: (&Desired, &Current),
+    wanted: &Desired,
+    present: &Current,
     plan: &Plan,
     args: &ApplyArgs,
 ) -> Result<(), AdminError> {
     stored::take_over_earlier_lists(&mut cluster.first, owners).await?;
-    stored::write(&mut cluster.first, &owners.before(&args.owner, compared, plan, args.prune)).await
+    stored::write(&mut cluster.first, &owners.before(&args.owner, wanted, present, plan, args.prune)).await
 }
 
 /// Prints what `--prune` deletes, topics with their partitions and size.
@@ -141,23 +144,26 @@ async fn print_pruned(cluster: &mut Cluster, plan: &Plan, present: &Current) {
     if pruned.is_empty() {
         return;
     }
-    let size = pruned.iter().any(|change| change.deleted_topic().is_some());
-    let usages = UsageQuery { size, rate: None }.measure(cluster, &[]).await.unwrap_or_default();
+
+    let names: BTreeSet<&str> = pruned.iter().filter_map(|change| change.deleted_topic()).collect();
+    let mut topics = Vec::new();
+    if !names.is_empty() {
+        topics = cluster.all_topics().await.map(|all| all.topics.clone()).unwrap_or_default();
+        topics.retain(|topic| names.contains(name_of(topic).as_str()));
+    }
+    let query = UsageQuery { size: !names.is_empty(), rate: None };
+    let sizes = query.measure(cluster, &topics).await.unwrap_or_default();
+
     message!("the files no longer list:");
     for change in pruned {
-        let details = change.deleted_topic().map(|name| {
-            let partitions = present.topics.get(name).map_or(0, |topic| topic.replicas.len());
-            let size = usages.of(name, None).size_bytes;
-            let size = size.map_or("size unknown".to_owned(), |size| words::bytes(size) + " in all replicas");
-            format!(": {}, {size}", count(partitions, "partition"))
-        });
-        message!("  {change}{}", details.unwrap_or_default());
-        if let Some(name) = change.deleted_topic()
-            && let Ok(topic) = cluster.topic(name).await
-        {
-            mention_bucket(cluster, &topic).await;
-        }
+        let Some(name) = change.deleted_topic() else {
+            message!("  {change}");
+            continue;
+        };
+        let partitions = present.topics.get(name).map_or(0, |topic| topic.replicas.len());
+        message!("  {}", size_line(&change.to_string(), partitions, sizes.of(name, None).size_bytes));
     }
+    mention_bucket(cluster, &topics).await;
 }
 
 fn remark(label: &str, text: &str) {

@@ -61,7 +61,7 @@ impl Clusters {
                 let (mut cluster, until) = clusters.take(&visitor.broker).await?;
                 let Visitor { broker, address, .. } = &visitor;
                 let first =
-                    in_process::connect_as(broker, (visitor.login(), *address), WEB_UI_CLIENT_ID, TIMEOUT)
+                    in_process::connect_as(broker, visitor.login(), *address, WEB_UI_CLIENT_ID, TIMEOUT)
                         .await?;
                 cluster.resume(first, broker.auth.permissions(&visitor.login(), *address));
                 // After an error the connections are closed: a late response may still come on one.

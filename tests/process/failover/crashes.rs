@@ -7,7 +7,7 @@ use harness::{client, eventually, pause};
 
 use super::brokers::{Brokers, Record, all_led_without};
 
-/// How long a candidate waits for each candidate ahead of it (`broker/election/leaderless.rs`).
+/// How long a candidate waits for each candidate ahead of it (`broker/election/leaderless/`).
 const RANK_STEP: Duration = Duration::from_millis(400);
 /// The length of a fault during which no replica may be elected. The turn of each candidate comes within it.
 const NO_ELECTION: Duration = Duration::from_millis(1_500);

@@ -47,7 +47,7 @@ pub async fn committed(cluster: &mut Cluster, group: &str) -> Outcome<Offsets> {
 
 /// Commits `offsets` for a group without members.
 pub async fn commit(cluster: &mut Cluster, group: &str, offsets: &Offsets) -> Outcome {
-    let response = commit_as(cluster, group, ("", -1), offsets).await?;
+    let response = commit_as(cluster, group, "", -1, offsets).await?;
     for topic in &response.topics {
         for partition in &topic.partitions {
             let what =
@@ -72,7 +72,8 @@ pub fn first_code(response: &OffsetCommitResponse) -> i16 {
 pub async fn commit_as(
     cluster: &mut Cluster,
     group: &str,
-    (member, generation): (&str, i32),
+    member: &str,
+    generation: i32,
     offsets: &Offsets,
 ) -> Outcome<OffsetCommitResponse> {
     let partition = |(partition, offset): (&i32, &i64)| {

@@ -84,7 +84,11 @@ async fn describe_topic(
         entry.key == ENABLE
             && entry.value.as_ref().is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
     });
-    let mut reports = if is_tiered { tiers::reports(cluster, topic).await } else { BTreeMap::new() };
+    let mut reports = BTreeMap::new();
+    if is_tiered {
+        reports = tiers::reports(cluster, std::slice::from_ref(topic)).await.remove(name).unwrap_or_default();
+    }
+
     let of = |offsets: &ByPartition<Result<i64, String>>, index| offsets.get(&(name.clone(), index)).cloned();
     let mut partitions: Vec<Partition> = topic
         .partitions

@@ -1,4 +1,4 @@
-//! What the partitions of a tiered topic have on their leaders' disks and in the bucket.
+//! What the partitions of tiered topics have on their leaders' disks and in the bucket.
 
 use std::collections::BTreeMap;
 
@@ -7,19 +7,31 @@ use crate::admin::prelude::*;
 use crate::client::admin::configs::Resource;
 use crate::client::reports::{TIERS, TierReport};
 
-/// By partition. Empty with Apache Kafka, which does not know the entry.
-pub async fn reports(cluster: &mut Cluster, topic: &MetadataResponseTopic) -> BTreeMap<i32, TierReport> {
-    let resource = Resource::Topic(name_of(topic)).query(Some(&[TIERS.name]));
-    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
-    let requests: Vec<_> = by_leader(topic).into_keys().map(|leader| (leader, request.clone())).collect();
-    let mut reports = BTreeMap::new();
-    for (_, response) in cluster.poll_brokers(requests).await {
+/// By topic and partition. Empty with Apache Kafka, which does not know the entry.
+pub async fn reports(
+    cluster: &mut Cluster,
+    topics: &[MetadataResponseTopic],
+) -> BTreeMap<String, BTreeMap<i32, TierReport>> {
+    let mut requests = BTreeMap::<i32, DescribeConfigsRequest>::new();
+    for topic in topics {
+        let resource = Resource::Topic(name_of(topic)).query(Some(&[TIERS.name]));
+        for leader in by_leader(topic).into_keys() {
+            requests.entry(leader).or_default().resources.push(resource.clone());
+        }
+    }
+
+    let mut reports = BTreeMap::<String, BTreeMap<i32, TierReport>>::new();
+    for (_, response) in cluster.poll_brokers(Vec::from_iter(requests)).await {
         let Ok(response) = cluster.gaps.note(response) else { continue };
-        let entries = response.results.into_iter().flat_map(|result| result.configs);
-        for entry in entries.filter(|entry| entry.name.as_str() == TIERS.name) {
+        for result in response.results {
+            let Some(entry) = result.configs.iter().find(|entry| entry.name.as_str() == TIERS.name) else {
+                continue;
+            };
             let led = TIERS.decode(entry.value.as_deref().unwrap_or_default());
             let led = cluster.gaps.note(led.map_err(Error::from)).unwrap_or_default();
-            reports.extend(led.into_iter().map(|report| (report.partition, report)));
+
+            let of_topic = reports.entry(result.resource_name.to_string()).or_default();
+            of_topic.extend(led.into_iter().map(|report| (report.partition, report)));
         }
     }
     reports

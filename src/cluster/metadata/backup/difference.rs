@@ -11,7 +11,7 @@ use crate::metadata::image::{ClusterImage, ConfigEntity};
 use crate::metadata::keys::{Key, Setting, UndeleteInfo};
 use crate::metadata::tiers;
 use crate::security::authorizer::{AclEntry, Permission, ResourcePattern};
-use crate::types::{TopicId, TopicName};
+use crate::types::{TopicId, TopicName, words};
 
 /// The values that topics have without dynamic configuration, by their keys. A command does not know them.
 pub type TopicDefaults = BTreeMap<String, String>;
@@ -153,7 +153,13 @@ impl States<'_> {
             (Some(was), Some(is)) if was.partitions.len() != is.partitions.len() => {
                 let was = was.partitions.len();
                 let is = is.partitions.len();
-                (format!("has {is} partitions instead of {was}; those with records stay"), None)
+                (
+                    format!(
+                        "has {} instead of {was}; those with records stay",
+                        words::count(is, "partition")
+                    ),
+                    None,
+                )
             }
             (None, None) if self.before.undo(id).is_some() && !self.after.topics.contains_key(&id) => {
                 ("is no longer listed as deleted; its logs are kept as strays".to_owned(), None)

@@ -96,7 +96,8 @@ impl Backup {
             let key = keys.parse(&event.key).ok();
             let name = event.key.strip_prefix(keys.prefix().as_bytes());
             let name = name.and_then(|name| std::str::from_utf8(name).ok());
-            let (Change::Put { value, .. }, Some(name)) = (&event.change, name) else { continue };
+            let Some(name) = name else { continue };
+            let Change::Put { value, .. } = &event.change else { continue };
             if let Some(Key::BrokerLive(_) | Key::Candidate(_) | Key::BrokerIntact(_) | Key::Held(_)) = key {
                 continue;
             }

@@ -40,9 +40,9 @@ impl EtcdContext {
         let writes: Vec<_> = steps.chunks(TOPICS_MAX).map(|some| self.write_together(some, decide)).collect();
         let mut sent =
             BTreeMap::from_iter(stream::iter(writes).buffer_unordered(CONCURRENT_MAX).concat().await);
-        let complete = |step @ (topic, _): Step| {
+        let complete = |(topic, step): Step| {
             let sent = sent.remove(&topic);
-            async move { (topic, self.complete(step, sent, decide).await) }
+            async move { (topic, self.complete(topic, step, sent, decide).await) }
         };
         stream::iter(steps.to_vec())
             .map(complete)
@@ -54,7 +54,8 @@ impl EtcdContext {
     /// The result of a topic's change. Makes the change if it was not `sent` with others.
     async fn complete(
         &self,
-        (topic, step): Step,
+        topic: TopicId,
+        step: DeletionStep,
         sent: Option<Sent>,
         decide: &Decide,
     ) -> Result<i64, MetadataError> {
@@ -77,7 +78,7 @@ impl EtcdContext {
             let mut all = GuardedTxn::new("change of topics");
             let mut parts = Vec::new();
             for &(topic, step) in steps {
-                let own = self.decide_to_write((topic, step), &found, attempt > 0, decide);
+                let own = self.decide_to_write(topic, step, &found, attempt > 0, decide);
                 if let Some(own) = own.filter(|own| all.has_room_for(own)) {
                     all.append(own.clone());
                     parts.push((topic, own));
@@ -113,7 +114,8 @@ impl EtcdContext {
     /// What a topic's change writes if etcd has the keys `found`; `None` if it decides anything else.
     fn decide_to_write(
         &self,
-        (topic, step): Step,
+        topic: TopicId,
+        step: DeletionStep,
         found: &[Stored],
         is_retry: bool,
         decide: &Decide,

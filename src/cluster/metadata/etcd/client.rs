@@ -101,7 +101,9 @@ impl Connector {
             return Err(MetadataError::InvalidOption { option: "etcd.endpoints", why });
         }
         let plain = options.endpoints.iter().find(|endpoint| endpoint.starts_with("http://"));
-        if let (Some(endpoint), Some(_)) = (plain, &options.tls) {
+        if options.tls.is_some()
+            && let Some(endpoint) = plain
+        {
             let why = format!("{endpoint} is plain text, but etcd.tls keys are given; write https://");
             return Err(MetadataError::InvalidOption { option: "etcd.endpoints", why });
         }

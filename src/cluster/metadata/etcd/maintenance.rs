@@ -106,13 +106,17 @@ fn log_changes(before: &EtcdDatabase, now: &EtcdDatabase) {
     if now.is_full && !before.is_full {
         warn!(size_bytes = now.size_bytes, "etcd has raised its NOSPACE alarm: it refuses changes");
     }
-    if let (None, Some(why)) = (&before.status_refusal, &now.status_refusal) {
+    if before.status_refusal.is_none()
+        && let Some(why) = &now.status_refusal
+    {
         warn!(
             why,
             "etcd does not show this user its status: its size is not monitored, and a restore may go unnoticed"
         );
     }
-    if let (None, Some(why)) = (&before.compaction_refusal, &now.compaction_refusal) {
+    if before.compaction_refusal.is_none()
+        && let Some(why) = &now.compaction_refusal
+    {
         warn!(why, "history of etcd is not compacted: this user needs the role root");
     }
 }

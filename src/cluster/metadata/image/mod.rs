@@ -11,6 +11,7 @@ use imbl::ordmap::DiffItem;
 
 pub use super::keys::{BrokerImage, ConfigEntity, Endpoint, PartitionImage, ReplicaEntry};
 use super::keys::{BrokerMetaValue, HeldValue, Key, Position, Record, Setting, TopicValue, UndeleteInfo};
+use super::restored_offsets::RestoredOffsets;
 use super::tiers::Tiers;
 use crate::security::authorizer::Acls;
 use crate::types::mutation::{Mutation, mutated};
@@ -64,6 +65,8 @@ pub struct ClusterImage {
     pub configs: OrdMap<ConfigEntity, Arc<BTreeMap<String, String>>>,
     /// What `configs` says about tiered storage.
     pub tiers: Tiers,
+    /// The offsets of groups in `configs`.
+    pub restored_offsets: RestoredOffsets,
     /// ACLs.
     pub acls: Arc<Acls>,
     /// Restored values that wait for an operator, by their keys: see [`super::restore::held`].

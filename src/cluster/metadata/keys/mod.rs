@@ -3,8 +3,9 @@
 //! Values are JSON with `"v": 1` ([`Record`]). Fields that this version does not define survive a rewrite ([`Record::unknown`]), so that old
 //! and new brokers can run in one cluster. An unknown key gives a [`KeyError`]: it is counted and skipped.
 //!
-//! Read first: [`Key`], then `values.rs`.
+//! Read first: [`Key`], then `values/`.
 
+mod entity;
 mod record;
 mod restored;
 mod values;
@@ -18,12 +19,13 @@ use crate::security::authorizer::{PatternType, ResourcePattern, ResourceType};
 use crate::types::quota::{QuotaEntity, QuotaName};
 use crate::types::{BrokerId, TopicId, TopicName};
 
+pub use entity::{Applied, ConfigEntity, RestoredPart, RestoredShard};
 pub use record::{Record, VALUE_VERSION, ValueError};
 pub use restored::{HeldValue, Position, Setting, UNFINISHED, first_after_rollback};
 pub use values::{
     AclsValue, AssignmentEpochs, AuditValue, AutoIdValue, BrokerImage, BrokerLastValue, BrokerMetaValue,
-    CandidateValue, ClusterValue, ConfigEntity, ConfigValue, Endpoint, Levels, OriginalAssignment,
-    PartitionImage, ProducerIdsValue, ReplicaEntry, Substitute, TopicNameValue, TopicValue, UndeleteInfo,
+    CandidateValue, ClusterValue, ConfigValue, Endpoint, Levels, OriginalAssignment, PartitionImage,
+    ProducerIdsValue, ReplicaEntry, Substitute, TopicNameValue, TopicValue, UndeleteInfo,
 };
 
 /// A decoded key of the cluster.
@@ -76,7 +78,7 @@ impl Key {
 
     /// Whether a restore keeps the newer value: that of the owners of an object that `ketcd apply` manages, or of a tier's generation.
     pub fn is_never_rolled_back(&self) -> bool {
-        matches!(self, Self::Config(ConfigEntity::Applied(name)) if !name.is_empty())
+        matches!(self, Self::Config(ConfigEntity::Applied(name)) if *name != Applied::Progress)
             || matches!(self, Self::Config(ConfigEntity::Tier(_)))
     }
 }
@@ -109,15 +111,17 @@ impl fmt::Display for Key {
             Self::Config(ConfigEntity::Group(name)) => write!(f, "config/groups/{}", encode(name)),
             Self::Config(ConfigEntity::User(name)) => write!(f, "config/users/{}", encode(name)),
             Self::Config(ConfigEntity::Tier(topic)) => write!(f, "config/tiers/{topic}"),
-            Self::Config(ConfigEntity::RestoredOffsets(index, part)) => {
-                write!(f, "config/restored-offsets/{index}/{part}")
-            }
-            Self::Config(ConfigEntity::RestoredStartOffsets(index, part)) => {
-                write!(f, "config/restored-start-offsets/{index}/{part}")
-            }
+            Self::Config(ConfigEntity::RestoredOffsets(RestoredPart { shard, number })) => match shard {
+                RestoredShard::Offsets(index) => write!(f, "config/restored-offsets/{index}/{number}"),
+                RestoredShard::ShareStates(index) => {
+                    write!(f, "config/restored-start-offsets/{index}/{number}")
+                }
+            },
             Self::Config(ConfigEntity::RemoteStore) => f.write_str("config/tiers/store"),
             Self::Config(ConfigEntity::Token(id)) => write!(f, "config/tokens/{}", encode(id)),
-            Self::Config(ConfigEntity::Applied(owner)) => write!(f, "config/applied/{}", encode(owner)),
+            Self::Config(ConfigEntity::Applied(name)) => {
+                write!(f, "config/applied/{}", encode(&name.to_string()))
+            }
             Self::Config(ConfigEntity::Quota(QuotaEntity { user, client_id, ip })) => {
                 f.write_str("config/quotas")?;
                 for (family, name) in [("users", user), ("clients", client_id), ("ips", ip)] {
@@ -156,10 +160,12 @@ fn parse(text: &str) -> Option<Key> {
         ["partitions", topic, index] => Key::Partition(topic_id(topic)?, number(index)?),
         ["config", "quotas", ref path @ ..] => Key::Config(ConfigEntity::Quota(quota_entity(path)?)),
         ["config", "restored-offsets", index, part] => {
-            Key::Config(ConfigEntity::RestoredOffsets(number(index)?, number(part)?))
+            let shard = RestoredShard::Offsets(number(index)?);
+            Key::Config(ConfigEntity::RestoredOffsets(RestoredPart { shard, number: number(part)? }))
         }
         ["config", "restored-start-offsets", index, part] => {
-            Key::Config(ConfigEntity::RestoredStartOffsets(number(index)?, number(part)?))
+            let shard = RestoredShard::ShareStates(number(index)?);
+            Key::Config(ConfigEntity::RestoredOffsets(RestoredPart { shard, number: number(part)? }))
         }
         ["config", kind, name] => Key::Config(match kind {
             "topics" => ConfigEntity::Topic(TopicName::new(&decode(name)?).ok()?),
@@ -168,7 +174,7 @@ fn parse(text: &str) -> Option<Key> {
             "client-metrics" => ConfigEntity::ClientMetrics(decode(name)?),
             "groups" => ConfigEntity::Group(decode(name)?),
             "users" => ConfigEntity::User(decode(name)?),
-            "applied" => ConfigEntity::Applied(decode(name)?),
+            "applied" => ConfigEntity::Applied(Applied::parse(&decode(name)?)),
             "tiers" if name == "store" => ConfigEntity::RemoteStore,
             "tiers" => ConfigEntity::Tier(topic_id(name)?),
             "tokens" => ConfigEntity::Token(decode(name)?),
@@ -329,7 +335,15 @@ mod tests {
             (0..i32::MAX).prop_map(|id| ConfigEntity::Broker(BrokerId(id))),
             Just(ConfigEntity::ClusterDefault),
             any::<String>().prop_map(ConfigEntity::ClientMetrics),
-            any::<String>().prop_map(ConfigEntity::Applied),
+            any::<String>().prop_map(|name| ConfigEntity::Applied(Applied::parse(&name))),
+            (0..i32::MAX, any::<u32>(), any::<bool>()).prop_map(|(index, number, is_of_shares)| {
+                let shard = if is_of_shares {
+                    RestoredShard::ShareStates(index)
+                } else {
+                    RestoredShard::Offsets(index)
+                };
+                ConfigEntity::RestoredOffsets(RestoredPart { shard, number })
+            }),
             any::<String>().prop_map(ConfigEntity::Group),
             any::<String>().prop_map(ConfigEntity::User),
         ]

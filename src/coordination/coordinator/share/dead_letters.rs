@@ -13,7 +13,17 @@ use crate::types::{Millis, TopicPartition};
 const RECORD_OVERHEAD_BYTES: usize = 56;
 
 /// Key and value of a record.
-type Content<'a> = (Option<&'a [u8]>, Option<&'a [u8]>);
+#[derive(Clone, Copy, Default)]
+struct Content<'a> {
+    key: Option<&'a [u8]>,
+    value: Option<&'a [u8]>,
+}
+
+impl Content<'_> {
+    fn size_bytes(&self) -> usize {
+        self.key.map_or(0, <[u8]>::len) + self.value.map_or(0, <[u8]>::len)
+    }
+}
 
 /// Dead letters of one share partition.
 pub struct DeadLetters {
@@ -49,15 +59,23 @@ impl DeadLetters {
                 let record = record.map_err(|error| error.to_string())?;
                 let offset = header.base_offset + i64::from(record.offset_delta);
                 while let Some(letter) = letters.next_if(|letter| letter.offset <= offset) {
-                    let content =
-                        if letter.offset == offset { (record.key, record.value) } else { (None, None) };
+                    let content = if letter.offset == offset {
+                        Content { key: record.key, value: record.value }
+                    } else {
+                        Content::default()
+                    };
                     if !self.add(built, letter, content, bytes_max) {
                         return Ok(());
                     }
                 }
             }
         }
-        letters.all(|letter| self.add(built, letter, (None, None), bytes_max));
+
+        for letter in letters {
+            if !self.add(built, letter, Content::default(), bytes_max) {
+                break;
+            }
+        }
         Ok(())
     }
 
@@ -66,7 +84,7 @@ impl DeadLetters {
         &self,
         batch: &mut BatchBuilder,
         letter: &DeadLetter,
-        (key, value): Content<'_>,
+        content: Content<'_>,
         bytes_max: usize,
     ) -> bool {
         let why = if letter.is_rejected {
@@ -82,15 +100,16 @@ impl DeadLetters {
             ("__dlq.errors.delivery.count", letter.deliveries.to_string()),
             ("__dlq.errors.message", why.to_owned()),
         ];
-        let used =
-            texts.iter().map(|(name, text)| name.len() + text.len()).sum::<usize>() + RECORD_OVERHEAD_BYTES;
-        let fits = |(key, value): &Content<'_>| {
-            batch.size_bytes() + used + key.map_or(0, <[u8]>::len) + value.map_or(0, <[u8]>::len) <= bytes_max
-        };
-        if batch.record_count() > 0 && !fits(&(key, value)) {
+
+        let headers_bytes: usize = texts.iter().map(|(name, text)| name.len() + text.len()).sum();
+        let used_bytes = batch.size_bytes() + headers_bytes + RECORD_OVERHEAD_BYTES;
+        let fits = |content: &Content<'_>| used_bytes + content.size_bytes() <= bytes_max;
+        if batch.record_count() > 0 && !fits(&content) {
             return false;
         }
-        let (key, value) = [(key, value), (key, None)].into_iter().find(fits).unwrap_or_default();
+
+        let without_value = Content { value: None, ..content };
+        let Content { key, value } = [content, without_value].into_iter().find(fits).unwrap_or_default();
         let headers = texts.each_ref().map(|(name, text)| (name.as_bytes(), Some(text.as_bytes())));
         batch.push(NewRecord { timestamp: self.now_ms, key, value, headers: &headers }).is_ok()
     }

@@ -178,10 +178,7 @@ fn configuration(
             }
             return;
         }
-        ConfigEntity::Tier(_)
-        | ConfigEntity::RemoteStore
-        | ConfigEntity::RestoredOffsets(..)
-        | ConfigEntity::RestoredStartOffsets(..) => return,
+        ConfigEntity::Tier(_) | ConfigEntity::RemoteStore | ConfigEntity::RestoredOffsets(_) => return,
         ConfigEntity::Token(_) => {
             return leave_out("a delegation token".to_owned(), "left out: clients must get a new one");
         }

@@ -107,7 +107,8 @@ impl Owners {
     pub fn before(
         &self,
         owner: &str,
-        (wanted, present): (&Desired, &Current),
+        wanted: &Desired,
+        present: &Current,
         plan: &Plan,
         has_all_files: bool,
     ) -> Edits {

@@ -1,11 +1,11 @@
 //! Keeps the claims in the cluster, as configurations of the type [`Resource::Applied`]. Only ketcd has it: other brokers return
 //! INVALID_REQUEST.
 //!
-//! | name of the resource | keys | values |
+//! | resource | keys | values |
 //! |---|---|---|
-//! | `object:SUBJECT` | owners | a [`Claim`] |
-//! | `object:` | the name and the key of each entry of all others, as JSON. A broker composes it | their values |
-//! | an owner | subjects that an earlier version has made | [`Claim::made`] |
+//! | [`Applied::Claims`] | owners | a [`Claim`] |
+//! | [`Applied::Everything`] | the name and the key of each entry of all others, as JSON | their values |
+//! | [`Applied::EarlierList`] | subjects that an earlier version has made | [`Claim::made`] |
 
 use std::collections::BTreeSet;
 
@@ -15,26 +15,36 @@ use super::{Claim, Edits, Owners, identities, listings};
 use crate::client::BrokerConn;
 use crate::client::admin::AdminError;
 use crate::client::admin::configs::{self, Resource};
+use crate::metadata::image::{ClusterImage, ConfigEntity};
+use crate::metadata::keys::Applied;
 use crate::resources::current::Current;
 use crate::resources::{Configs, Desired};
 
-/// Begins the name of the resource of one object. Alone it is the name of the resource with all entries.
-pub const OBJECT: &str = "object:";
 /// The key that tells an empty response from that of a broker that does not compose the resource with all entries.
 const COMPLETE: &str = "complete";
 
-/// The name of the resource with the claims on an object.
-pub fn name_of(subject: &str) -> String {
-    format!("{OBJECT}{subject}")
+fn resource(name: &Applied) -> Resource {
+    Resource::Applied(name.to_string())
 }
 
-/// A broker's response for the resource with all entries.
-pub fn all_entries<'a>(resources: impl Iterator<Item = (&'a String, &'a Configs)>) -> Vec<(String, String)> {
-    // The resource without a name is the controller's own, and has a digest of passwords.
-    let entries = resources.filter(|(name, _)| !name.is_empty()).flat_map(|(name, entries)| {
-        entries.iter().map(move |(key, value)| (serde_json::json!([name, key]).to_string(), value.clone()))
-    });
-    entries.chain([(COMPLETE.to_owned(), String::new())]).collect()
+/// A broker's response for [`Applied::Everything`].
+pub fn all_entries(image: &ClusterImage) -> Vec<(String, String)> {
+    let mut all = Vec::new();
+    for (entity, entries) in &image.configs {
+        if let ConfigEntity::Applied(name) = entity
+            && *name != Applied::Progress
+        {
+            let name = name.to_string();
+            all.extend(
+                entries
+                    .iter()
+                    .map(|(key, value)| (serde_json::json!([name, key]).to_string(), value.clone())),
+            );
+        }
+    }
+
+    all.push((COMPLETE.to_owned(), String::new()));
+    all
 }
 
 /// Changes the entries of an object that was deleted: if it is created again, it is another object.
@@ -61,12 +71,16 @@ impl Owners {
     ) -> Self {
         let mut owners = Self::default();
         for (name, key, value) in entries {
-            if let Some(subject) = name.strip_prefix(OBJECT) {
-                owners.claims.entry(subject.to_owned()).or_default().insert(key, claim_in(&value));
-            } else {
-                let claims = owners.claims.entry(key.clone()).or_default();
-                claims.entry(name.clone()).or_insert(Claim::listed(Some(value)));
-                owners.earlier_lists.entry(name).or_default().push(key);
+            match Applied::parse(&name) {
+                Applied::Claims { subject } => {
+                    owners.claims.entry(subject).or_default().insert(key, claim_in(&value));
+                }
+                Applied::EarlierList { owner } => {
+                    let claims = owners.claims.entry(key.clone()).or_default();
+                    claims.entry(owner.clone()).or_insert(Claim::listed(Some(value)));
+                    owners.earlier_lists.entry(owner).or_default().push(key);
+                }
+                Applied::Progress | Applied::Everything => {}
             }
         }
         owners
@@ -81,13 +95,14 @@ pub fn read<'a>(
     present: &'a Current,
 ) -> BoxFuture<'a, Result<Owners, AdminError>> {
     Box::pin(async move {
-        let all = configs::describe_one(peer, &Resource::Applied(OBJECT.to_owned()), None).await?;
+        let all = configs::describe_one(peer, &resource(&Applied::Everything), None).await?;
         if !all.iter().any(|entry| entry.key == COMPLETE) {
             // A broker of an earlier version returns only the resources that are named.
             let subjects: BTreeSet<String> =
                 listings(wanted, present).into_keys().chain(identities(present).into_keys()).collect();
-            let names = subjects.iter().map(|subject| name_of(subject)).chain([owner.to_owned()]);
-            return read_named(peer, names.collect()).await;
+            let mut names: Vec<_> = subjects.into_iter().map(|subject| Applied::Claims { subject }).collect();
+            names.push(Applied::EarlierList { owner: owner.to_owned() });
+            return read_named(peer, &names).await;
         }
         Ok(Owners::from_entries(all.into_iter().filter_map(|entry| {
             let (name, key) = serde_json::from_str(&entry.key).ok()?;
@@ -98,11 +113,11 @@ pub fn read<'a>(
 
 /// The claims on one object.
 pub async fn read_one(peer: &mut BrokerConn, subject: &str) -> Result<Owners, AdminError> {
-    read_named(peer, vec![name_of(subject)]).await
+    read_named(peer, &[Applied::claims_on(subject)]).await
 }
 
-async fn read_named(peer: &mut BrokerConn, names: Vec<String>) -> Result<Owners, AdminError> {
-    let resources: Vec<_> = names.into_iter().map(Resource::Applied).collect();
+async fn read_named(peer: &mut BrokerConn, names: &[Applied]) -> Result<Owners, AdminError> {
+    let resources: Vec<_> = names.iter().map(resource).collect();
     let entries = configs::describe(peer, &resources, None).await?.into_iter().flat_map(|(name, entries)| {
         entries.into_iter().filter_map(move |entry| Some((name.clone(), entry.key, entry.value?)))
     });
@@ -122,7 +137,7 @@ pub fn take_over_earlier_lists<'a>(
             // ORDER: a list goes when its claims are stored, and before one of them changes. So a run that ends here loses and revives nothing.
             write(peer, &claims.collect()).await?;
             let removals = subjects.iter().map(|subject| (subject.as_str(), None));
-            configs::alter(peer, &Resource::Applied(owner.clone()), removals).await?;
+            configs::alter(peer, &resource(&Applied::EarlierList { owner: owner.clone() }), removals).await?;
         }
         Ok(())
     })
@@ -133,7 +148,7 @@ pub fn write<'a>(peer: &'a mut BrokerConn, edits: &'a Edits) -> BoxFuture<'a, Re
     Box::pin(async move {
         let changes = edits.iter().map(|(subject, claims)| {
             let values = claims.iter().map(|(owner, claim)| (owner.clone(), claim.as_ref().map(text_of)));
-            (Resource::Applied(name_of(subject)), values.collect())
+            (resource(&Applied::claims_on(subject)), values.collect())
         });
         configs::alter_many(peer, &changes.collect::<Vec<_>>()).await
     })

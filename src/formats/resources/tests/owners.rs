@@ -33,7 +33,7 @@ impl Model {
         files.wanted.users.values_mut().for_each(|password| *password = Some("secret".into()));
         let known = self.owners.clone();
         let plan = Plan::new(&files.wanted, &self.present, prunes.then_some((owner, &known)));
-        self.owners.apply(known.before(owner, (&files.wanted, &self.present), &plan, prunes));
+        self.owners.apply(known.before(owner, &files.wanted, &self.present, &plan, prunes));
         for change in &plan.changes {
             let mut edits = Edits::new();
             known.after(&mut edits, owner, change, self.make(&change.step, change.new.clone()));

@@ -15,9 +15,9 @@ use crate::config::{
     validate_change,
 };
 use crate::metadata::image::{ClusterImage, ConfigEntity};
+use crate::metadata::keys::Applied;
 use crate::protocol::error::ErrorCode;
-use crate::resources::owners::stored;
-use crate::types::BrokerId;
+use crate::types::{BrokerId, words};
 
 /// Maximum time to wait until this broker has applied a change.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -43,7 +43,7 @@ impl ConfigChange {
     /// The description for the audit trail: entity and keys. Without values, because they may be secrets.
     fn description(&self, entity: &ConfigEntity) -> String {
         if matches!(entity, ConfigEntity::Applied(_)) {
-            return format!("changed {} entries of {entity}", self.keys.len());
+            return format!("changed {} of {entity}", words::count(self.keys.len(), "key"));
         }
         let keys: Vec<&str> = self.keys.iter().map(|key| key.name.as_str()).collect();
         let how = if self.replace { "replaced" } else { "changed" };
@@ -148,7 +148,7 @@ impl Admin {
         }
         let same = entity.clone();
         // `ketcd apply` writes a claim for each object. Auditing the claims would push the actual changes out of the audit trail.
-        let is_claim = matches!(&entity, ConfigEntity::Applied(name) if name.starts_with(stored::OBJECT));
+        let is_claim = matches!(&entity, ConfigEntity::Applied(Applied::Claims { .. }));
         let what = (!is_claim).then(|| change.description(&entity));
         // Runs again if another client changed the entity meanwhile.
         let again = move |current: &BTreeMap<String, String>| {

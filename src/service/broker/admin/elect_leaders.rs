@@ -20,8 +20,8 @@ use crate::replication::restored::ComparedLogs;
 use crate::replication::{members, reassignment, restored};
 use crate::telemetry::events;
 use crate::telemetry::labels::ElectionLabel;
-use crate::types::BrokerId;
 use crate::types::names::TOPIC_NAME_LENGTH_MAX;
+use crate::types::{BrokerId, words};
 
 /// Kind of a requested election.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,7 +74,7 @@ impl Admin {
                     }
                 }
             }
-            let what = format!("elected {kind:?} leaders of {elected} partitions");
+            let what = format!("elected {kind:?} leaders of {}", words::count(elected, "partition"));
             self.cx.audit(who, what, self.cx.image().revision);
         }
         outcomes.into_iter().map(|outcome| outcome.map(drop)).collect()

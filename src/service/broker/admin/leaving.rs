@@ -7,7 +7,7 @@ use crate::controller::kept_logs;
 use crate::controller::substitutes::target_replicas;
 use crate::metadata::image::{ClusterImage, ConfigEntity};
 use crate::protocol::error::ErrorCode;
-use crate::types::BrokerId;
+use crate::types::{BrokerId, words};
 
 /// Broker configuration key: the broker gives away all of its replicas.
 pub const LEAVING: &str = "ketcd.leaving";
@@ -38,10 +38,15 @@ pub fn check_leaving(image: &ClusterImage, id: BrokerId) -> Result<(), ApiError>
         .filter(|(size, _)| *size > others);
     let topics: BTreeSet<(usize, &str)> = too_many.collect();
     let Some((replicas, topic)) = topics.last() else { return Ok(()) };
-    let topics = topics.iter().map(|(_, topic)| topic).collect::<BTreeSet<_>>().len();
+    let names: BTreeSet<_> = topics.iter().map(|(_, topic)| topic).collect();
+
+    let needs = if names.len() == 1 { "needs" } else { "need" };
     let message = format!(
-        "broker {id} cannot leave: {topics} topics need {replicas} brokers, such as {topic}, and only {others} others would stay: start \
-         another broker first, or give those topics fewer replicas while this one drains (ketcd cluster drain {id})"
+        "broker {id} cannot leave: {} {needs} {}, such as {topic}, and only {} would stay: start another broker first, or give those \
+         topics fewer replicas while this one drains (ketcd cluster drain {id})",
+        words::count(names.len(), "topic"),
+        words::count(*replicas, "broker"),
+        words::count(others, "other"),
     );
     Err(ApiError::new(ErrorCode::PolicyViolation, message))
 }

@@ -5,6 +5,7 @@ pub mod auto_create;
 pub mod change_partitions;
 mod cluster;
 pub mod configs;
+pub mod delete_topics;
 pub mod elect_leaders;
 pub mod initial_topics;
 pub mod leaving;

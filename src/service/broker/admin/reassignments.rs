@@ -75,7 +75,7 @@ impl Admin {
         let now = state.replicas.iter().filter(|id| !state.adding.contains(id)).count();
         if !allow_factor_change && target.len() != now {
             let message = format!(
-                "the replication factor is {now}, the assignment has {} replicas, and the request does not allow a change of it",
+                "the replication factor is {now}, that of the assignment is {}, and the request does not allow a change of it",
                 target.len()
             );
             return Err(ApiError::new(ErrorCode::InvalidReplicationFactor, message));

@@ -1,30 +1,26 @@
-//! Creates, extends and deletes topics: checks names, placement and configuration, makes one change in etcd, and waits until this broker
+//! Creates and extends topics: checks names, placement and configuration, makes one change in etcd, and waits until this broker
 //! has applied it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt as _;
-use futures_util::future::join_all;
-
 use super::Admin;
 use super::adoption::TOPIC_ID_CONFIG;
 use super::refusals;
 use crate::broker::errors::ApiError;
-use crate::broker::strays::StraySearch;
 use crate::config::validate_topic_configs;
 use crate::controller::placement::{self, Candidate};
 use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::coordinator::{share, transaction};
 use crate::metadata::image::{ClusterImage, PartitionImage, TopicImage};
 use crate::metadata::restore::held;
-use crate::metadata::{DeletionStep, Metadata, MetadataError, NewTopic, tiers};
+use crate::metadata::{Metadata, MetadataError, NewTopic, tiers};
 use crate::migration::kraft_records;
 use crate::protocol::error::ErrorCode;
-use crate::types::{BrokerId, TopicId, TopicName, random};
+use crate::types::{BrokerId, TopicId, TopicName, random, words};
 
 /// The most partitions of one topic: its creation is one Txn of at most 1 MiB (rule E11).
 pub const TOPIC_PARTITIONS_MAX: i32 = 50_000;
@@ -51,17 +47,6 @@ pub struct TopicSpec {
     pub is_one_of_many: bool,
     /// No request has asked for it.
     pub is_automatic: bool,
-}
-
-/// What the deletions of one request share.
-#[derive(Default)]
-pub struct Deletions {
-    pub strays: StraySearch,
-    pub timeout: Duration,
-    /// The client, for the audit trail.
-    pub who: String,
-    /// The caller logs one line for all topics.
-    pub are_many: bool,
 }
 
 impl TopicSpec {
@@ -148,15 +133,15 @@ impl Admin {
             MetadataError::AlreadyExists { .. } => exists(&created.name),
             error => error.into(),
         })?;
-        let count = created.assignment.len();
+        let partitions = words::count(created.assignment.len(), "partition");
         let done = if replaces_revision > 0 { "brought back" } else { "created" };
-        let what = format!("{done} topic {} with {count} partitions", created.name);
+        let what = format!("{done} topic {} with {partitions}", created.name);
         self.audit_topic(&spec.who, spec.is_one_of_many, &what, revision);
         self.cx.wait_until_applied(revision, timeout).await?;
         Ok(created)
     }
 
-    fn audit_topic(&self, who: &str, is_one_of_many: bool, what: &str, revision: i64) {
+    pub(super) fn audit_topic(&self, who: &str, is_one_of_many: bool, what: &str, revision: i64) {
         let audit = if is_one_of_many { Metadata::add_to_trail } else { Metadata::audit };
         audit(&self.cx.metadata, who, what, revision);
     }
@@ -300,96 +285,6 @@ impl Admin {
         self.check_replica_limit(image, &added)?;
         Ok(added)
     }
-
-    /// Marks topics for deletion and waits until this broker has removed their logs. If a topic is not in etcd, or was deleted and can be
-    /// undeleted, deletes the logs of it that brokers still have.
-    pub async fn delete_topics(
-        &self,
-        ids: BTreeSet<TopicId>,
-        request: &Deletions,
-    ) -> BTreeMap<TopicId, Result<(), ApiError>> {
-        let image = self.cx.image();
-        let mut results = BTreeMap::new();
-        let mut steps = BTreeMap::new();
-        let mut strays = Vec::new();
-        for id in ids {
-            match self.deletion_step(&image, id) {
-                Ok(Some(step)) => drop(steps.insert(id, step)),
-                Ok(None) => strays.push(id),
-                Err(error) => drop(results.insert(id, Err(error))),
-            }
-        }
-
-        let written = self.cx.metadata.advance_deletions(steps.clone()).await;
-        let of_topics = written.into_iter().map(|(id, written)| {
-            let is_permanent = matches!(steps.get(&id), Some(DeletionStep::EndUndo));
-            let name = image.topics.get(&id).map_or("", |topic| topic.name.as_str());
-            self.finish_deletion(name, is_permanent, written, request).map(move |result| (id, result))
-        });
-        let of_strays =
-            strays.into_iter().map(|id| self.delete_strays(id, request).map(move |result| (id, result)));
-
-        let (of_topics, of_strays) = tokio::join!(join_all(of_topics), join_all(of_strays));
-        results.extend(of_topics.into_iter().chain(of_strays));
-        results
-    }
-
-    /// Adds a deletion that was `written` to the audit trail, and waits until this broker has applied it.
-    async fn finish_deletion(
-        &self,
-        topic: &str,
-        is_permanent: bool,
-        written: Result<i64, MetadataError>,
-        request: &Deletions,
-    ) -> Result<(), ApiError> {
-        let revision = written?;
-        let what = format!("deleted topic {topic}");
-        if is_permanent {
-            self.cx.audit(&request.who, what + " permanently", revision);
-        } else {
-            self.audit_topic(&request.who, request.are_many, &what, revision);
-        }
-        Ok(self.cx.wait_until_applied(revision, request.timeout).await?)
-    }
-
-    /// What a request to delete a topic writes; `None` if the topic is not in etcd.
-    fn deletion_step(&self, image: &ClusterImage, id: TopicId) -> Result<Option<DeletionStep>, ApiError> {
-        if !self.cx.broker_config().delete_topic_enable {
-            let message = "topic deletion is disabled: set delete.topic.enable=true";
-            return Err(ApiError::new(ErrorCode::TopicDeletionDisabled, message));
-        }
-        let Some(topic) = image.topics.get(&id) else { return Ok(None) };
-        if image.undo(id).is_some() {
-            return Ok(Some(DeletionStep::EndUndo));
-        }
-        if topic.deleting {
-            return Err(ErrorCode::UnknownTopicOrPartition.into());
-        }
-        if is_internal(topic.name.as_str())
-            && !self.cx.config.may_delete_internal_topics(&self.cx.dynamic(image))
-        {
-            return Err(ApiError::invalid(format!(
-                "{} is an internal topic: it holds state of the cluster, such as the offsets of all groups. \
-                 To allow its deletion set delete.internal.topics.enable=true",
-                topic.name
-            )));
-        }
-        Ok(Some(match self.cx.config.delete_undo_ms(&self.cx.dynamic(image)) {
-            undo_ms @ 1.. if !is_internal(topic.name.as_str()) => DeletionStep::BeginWithUndo(undo_ms),
-            _ => DeletionStep::Begin,
-        }))
-    }
-
-    async fn delete_strays(&self, id: TopicId, request: &Deletions) -> Result<(), ApiError> {
-        let Deletions { strays, timeout, who, .. } = request;
-        let found = strays.find(&self.strays, id).await;
-        let (name, holders) = found.ok_or(ErrorCode::UnknownTopicOrPartition)?;
-        let brokers = holders.len();
-        let revision = self.cx.metadata.delete_unknown_topic(id, name, holders.into_iter().collect()).await?;
-        let what = format!("deleted the logs of topic {id}, which was not in etcd, on {brokers} brokers");
-        self.cx.audit(who, what, revision);
-        Ok(self.cx.wait_until_applied(revision, *timeout).await?)
-    }
 }
 
 /// Refuses `settings` that make a topic tiered, if the topic or the cluster does not allow that.
@@ -479,12 +374,14 @@ fn added_replicas(
     let factor = topic.partitions.first().map_or(1, |partition| kept(partition).max(1));
     if let Some(given) = given {
         if usize::try_from(added).ok() != Some(given.len()) {
-            let why = format!("{added} partitions are added but {} are assigned", given.len());
+            let why =
+                format!("it lists {}, and the request adds {added}", words::count(given.len(), "partition"));
             return Err(invalid_assignment(why));
         }
         check_assignment(image, &given)?;
         if given.iter().any(|replicas| replicas.len() != factor) {
-            return Err(invalid_assignment(format!("each partition needs {factor} replicas")));
+            let why = format!("each partition needs {}", words::count(factor, "replica"));
+            return Err(invalid_assignment(why));
         }
         return Ok(given);
     }
@@ -502,8 +399,8 @@ fn check_assignment(image: &ClusterImage, assignment: &[Vec<BrokerId>]) -> Resul
         }
         refusals::check_replicas(replicas, |id| image.knows(id))?;
         if replicas.len() != first.len() {
-            let why = format!("partition {index} has {} replicas, others {}", replicas.len(), first.len());
-            return invalid(why);
+            let has = words::count(replicas.len(), "replica");
+            return invalid(format!("partition {index} has {has}, others {}", first.len()));
         }
         if let Some(unknown) = replicas.iter().find(|id| !image.brokers.contains_key(*id)) {
             return invalid(format!("partition {index} names broker {unknown}, which is not alive"));

@@ -153,9 +153,11 @@ fn has_kept(value: &TopicValue, broker: BrokerId) -> bool {
 
 /// The value of a topic that can be undeleted without loss. All replicas are needed, because any may have been the only one in sync.
 fn check(image: &ClusterImage, id: TopicId) -> Result<(&TopicValue, &UndeleteInfo), ApiError> {
-    let (Some(value), Some(undo)) = (image.topic_values.get(&id), image.undo(id)) else {
-        return Err(ApiError::invalid(format!("topic {id} is permanently deleted, or is already undeleted")));
-    };
+    let too_late =
+        || ApiError::invalid(format!("topic {id} is permanently deleted, or is already undeleted"));
+    let value = image.topic_values.get(&id).ok_or_else(too_late)?;
+    let undo = image.undo(id).ok_or_else(too_late)?;
+
     for broker in value.assignment.iter().flatten().filter(|broker| image.knows(**broker)) {
         let is_offline = !image.brokers.contains_key(broker);
         let why = if is_offline && kept_logs::is_needed_for(image, value, *broker) {

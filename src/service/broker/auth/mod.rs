@@ -16,6 +16,7 @@ use self::quotas::Quotas;
 use super::context::BrokerContext;
 use crate::config::{ConnectionLimits, Dynamic};
 use crate::metadata::image::ConfigEntity;
+use crate::metadata::keys::Applied;
 use crate::resources::owners::stored;
 use crate::security::Principal;
 use crate::telemetry::line_limit::LineLimit;
@@ -38,7 +39,7 @@ impl Auth {
 
     /// Forgets the owner of a deleted user or ACL. It has no id, so `ketcd apply --prune` would claim a later one of the same name.
     async fn forget_owner(&self, subject: &str) {
-        let entity = ConfigEntity::Applied(stored::name_of(subject));
+        let entity = ConfigEntity::Applied(Applied::claims_on(subject));
         let has_claims = self.cx.image().config(&entity).is_some();
         if has_claims && let Err(cause) = self.cx.edit_config(entity, stored::forget_owner).await {
             warn!(subject, %cause, "it is deleted, but still counts as made by ketcd apply");

@@ -96,7 +96,8 @@ impl Coordinators {
         let remote = self.remote_ranges.0.lock();
         for committed in &mut numbers.committed {
             let partition = (committed.topic.to_string(), committed.partition);
-            committed.range = self.own_range(&partition).or_else(|| remote.get(&partition).copied());
+            let (topic, index) = &partition;
+            committed.range = self.own_range(topic, *index).or_else(|| remote.get(&partition).copied());
         }
         numbers
     }
@@ -128,14 +129,16 @@ impl Coordinators {
             tokio::time::timeout(RESPONSE_TIMEOUT, response).await.ok()?.ok()
         });
         let responses = join_all(responses).await.into_iter().flatten().flatten();
-        let own = partitions.iter().filter_map(|one| Some((one.clone(), self.own_range(one)?)));
+        let own = partitions
+            .iter()
+            .filter_map(|(topic, index)| Some(((topic.clone(), *index), self.own_range(topic, *index)?)));
         responses.chain(own).collect()
     }
 
     /// `None` unless this broker leads the partition.
-    fn own_range(&self, (topic, index): &(String, i32)) -> Option<Range> {
+    fn own_range(&self, topic: &str, index: i32) -> Option<Range> {
         let topic = self.cx.partitions.topic(topic)?;
-        let led = topic.partition(*index).filter(|partition| partition.check_leader(None).is_ok())?;
+        let led = topic.partition(index).filter(|partition| partition.check_leader(None).is_ok())?;
         Some(Range { start: led.start_or_zero().get(), end: led.log().high_watermark().get() })
     }
 }

@@ -20,7 +20,7 @@ use super::peers::Peers;
 use crate::config::BrokerConfig;
 use crate::coordinator::group::GroupCoordinator;
 use crate::coordinator::group::shard::GroupShard;
-use crate::coordinator::restored::RestoredOffsets;
+use crate::coordinator::restored;
 use crate::coordinator::runtime::{AnyCoordinator, CoordinatorLog, OwnedPartition, RunTask, ShardLogError};
 use crate::coordinator::share::ShareCoordinator;
 use crate::coordinator::share::shard::ShareShard;
@@ -94,7 +94,7 @@ impl Coordinators {
             let led = held.iter().flat_map(|topic| topic.partitions()).filter_map(|partition| {
                 let Role::Leader { epoch } = partition.role() else { return None };
                 let index = partition.name().partition;
-                let restored = RestoredOffsets::of(image, name, index);
+                let restored = restored::offsets_of(image, name, index);
                 let pending =
                     restored.map(|offsets| Pending { offsets, epoch, now: self.cx.clock.latest_ms() });
                 Some(OwnedPartition {

@@ -8,8 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::{LeaderLog, refused, unusable};
-use crate::coordinator::restored::{RestoredOffsets, RestoredRecord};
+use crate::coordinator::restored;
 use crate::coordinator::runtime::{CoordinatorLog as _, ShardLogError};
+use crate::metadata::restored_offsets::{RestoredOffsets, RestoredRecord};
 use crate::protocol::records::{BatchBuilder, NewRecord};
 use crate::types::{LeaderEpoch, Millis};
 
@@ -30,7 +31,7 @@ impl Pending {
     /// Appends the offsets that the log lacks.
     pub async fn append_to(self, log: LeaderLog) -> Result<(), ShardLogError> {
         log.ready().await?;
-        let offsets = self.offsets.records();
+        let offsets: Vec<_> = self.offsets.records().collect();
         let missing = || offsets.get(usize::try_from(log.end_offset().get()).ok()?..);
         while let Some(missing) = missing().filter(|missing| !missing.is_empty()) {
             log.partition.check_leader(Some(self.epoch)).map_err(|error| refused(&error, self.epoch))?;
@@ -45,10 +46,10 @@ impl Pending {
     }
 }
 
-fn first_batch(offsets: &[RestoredRecord], now: Millis, size_bytes: usize) -> Result<Bytes, ShardLogError> {
+fn first_batch(offsets: &[&RestoredRecord], now: Millis, size_bytes: usize) -> Result<Bytes, ShardLogError> {
     let mut builder = BatchBuilder::new();
-    for offset in offsets {
-        let (key, value) = offset.clone().encode(now);
+    for &offset in offsets {
+        let (key, value) = restored::encode(offset.clone(), now);
         let record = NewRecord { timestamp: now, key: Some(&key), value: value.as_deref(), headers: &[] };
         builder.push(record).map_err(unusable)?;
         if builder.size_bytes() >= size_bytes {

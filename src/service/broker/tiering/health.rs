@@ -148,19 +148,23 @@ fn not_restored(cx: &BrokerContext, image: &ClusterImage) -> Option<Problem> {
 }
 
 fn setup(store: &Store, is_unmarked: bool) -> Option<Problem> {
-    let mut warnings = store.warnings();
+    let mut messages: Vec<String> = store.warnings().iter().map(ToString::to_string).collect();
     if is_unmarked {
-        warnings.push("the bucket is not used until the controller has it too: give all brokers the same remote.storage.url".to_owned());
+        let message = Message {
+            fact: "the controller does not have the bucket",
+            consequence: "no broker uses it",
+            repair: "give all brokers the same remote.storage.url",
+        };
+        messages.push(message.to_string());
     }
-    if warnings.is_empty() {
+    if messages.is_empty() {
         return None;
     }
 
-    // Each of them has its own consequence and repair.
     Some(Problem {
         kind: ProblemKind::RemoteStorageSetup,
-        count: warnings.len() as u64,
-        text: warnings.join("; "),
+        count: messages.len() as u64,
+        text: messages.join(" Also, "),
     })
 }
 

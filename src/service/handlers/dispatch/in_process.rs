@@ -24,13 +24,14 @@ pub async fn connect(
     client_id: &str,
     timeout: Duration,
 ) -> Result<BrokerConn, ClientError> {
-    connect_as(broker, (Login::of_this_broker(), Ipv4Addr::LOCALHOST.into()), client_id, timeout).await
+    connect_as(broker, Login::of_this_broker(), Ipv4Addr::LOCALHOST.into(), client_id, timeout).await
 }
 
 /// As [`connect`], for a client with this login and address, to which the ACLs apply.
 pub async fn connect_as(
     broker: &Arc<Broker>,
-    (login, address): (Login, IpAddr),
+    login: Login,
+    address: IpAddr,
     client_id: &str,
     timeout: Duration,
 ) -> Result<BrokerConn, ClientError> {

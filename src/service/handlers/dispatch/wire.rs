@@ -11,6 +11,7 @@ pub use crate::broker::admin::topics::is_internal;
 use crate::broker::errors::ApiError;
 use crate::client::admin::configs::RESOURCE_APPLIED;
 use crate::metadata::image::{ConfigEntity, Endpoint, ReplicaEntry};
+use crate::metadata::keys::Applied;
 use crate::protocol::error::ErrorCode;
 use crate::types::{BrokerId, LeaderEpoch, TopicName};
 
@@ -148,7 +149,7 @@ pub fn config_entity(
             Err(ApiError::invalid("groups have no common configuration: name one"))
         }
         RESOURCE_GROUP => Ok(ConfigEntity::Group(name.to_owned())),
-        RESOURCE_APPLIED if !name.is_empty() => Ok(ConfigEntity::Applied(name.to_owned())),
+        RESOURCE_APPLIED if !name.is_empty() => Ok(ConfigEntity::Applied(Applied::parse(name))),
         other => Err(ApiError::invalid(format!(
             "resource type {other} has no configuration here: topics are 2, brokers 4, groups 32"
         ))),

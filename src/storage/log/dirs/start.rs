@@ -126,7 +126,7 @@ impl Opened {
         };
         let own = LogDirsOptions { storage, ..options.clone() };
         let log_dir =
-            LogDir::new(Arc::clone(&volume), directory_lock, directory_id, lost, (&path, &own), checkpoints);
+            LogDir::new(Arc::clone(&volume), directory_lock, directory_id, lost, &path, &own, checkpoints);
         for entry in volume.list("").map_err(failed)?.unwrap_or_default() {
             if !entry.is_directory || is_outdated_export(&volume, &entry.name).map_err(failed)? {
                 continue;

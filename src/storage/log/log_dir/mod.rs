@@ -172,7 +172,8 @@ impl LogDir {
         directory_lock: DirectoryLock,
         directory_id: Uuid,
         lost: PossibleLoss,
-        (configured, options): (&Path, &LogDirsOptions),
+        configured: &Path,
+        options: &LogDirsOptions,
         checkpoints: OffsetCheckpoints,
     ) -> Arc<Self> {
         Arc::new(Self {

@@ -6,6 +6,7 @@
 mod credentials;
 mod error;
 pub mod lifecycle;
+mod warning;
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -25,6 +26,7 @@ use object_store::{BackoffConfig, ClientOptions, ObjectStore, RetryConfig};
 use self::credentials::Entries;
 use self::error::{CredentialsError, SetupError};
 use self::lifecycle::LifecycleReader;
+pub use self::warning::SetupWarning;
 use crate::config::StoreConfig;
 use crate::config::url::{Url, is_name};
 use crate::security::{Secret, http};
@@ -43,8 +45,6 @@ const RETRY: RetryConfig = RetryConfig {
 };
 
 const CREDENTIALS_FILE: &str = "remote.storage.credentials.file";
-const NO_CHECKSUMS: &str =
-    "uploads to this kind of store have no checksum, so only TLS protects them on their way";
 
 /// Whether uploads to a relative of S3 have the header with a checksum.
 #[derive(Debug, Clone, Default)]
@@ -72,7 +72,7 @@ pub struct Connection {
     pub(super) objects: Arc<dyn ObjectStore>,
     parts: Option<Arc<dyn MultipartStore>>,
     pub(super) lifecycle: Option<LifecycleReader>,
-    pub(super) warnings: Vec<String>,
+    pub(super) warnings: Vec<SetupWarning>,
     secrets: Vec<Secret>,
 }
 
@@ -143,7 +143,7 @@ struct Cloud<'a> {
     prefix: Path,
     /// The cloud's variables, and then the entries of the file.
     entries: Entries,
-    warnings: Vec<String>,
+    warnings: Vec<SetupWarning>,
 }
 
 impl Cloud<'_> {
@@ -152,13 +152,8 @@ impl Cloud<'_> {
     }
 
     fn read_credentials(&mut self) -> Result<(), SetupError> {
-        const SHARED_FILE: &str = "AWS_SHARED_CREDENTIALS_FILE";
-
         if self.entry("aws_config_file").is_some() {
-            self.warnings.push(
-                "AWS_CONFIG_FILE is not read: set remote.storage.region and remote.storage.endpoint instead"
-                    .to_owned(),
-            );
+            self.warnings.push(SetupWarning::ConfigFileNotRead);
         }
         if let Some(path) = &self.config.credentials_file {
             return self.read_file(CREDENTIALS_FILE, path);
@@ -168,12 +163,10 @@ impl Cloud<'_> {
         let has_others =
             self.entry("aws_access_key_id").or(self.entry("aws_web_identity_token_file")).is_some();
         if has_others || self.config.instance_credentials {
-            self.warnings.push(format!(
-                "{SHARED_FILE} is not read, because there are other credentials: remove one of them"
-            ));
+            self.warnings.push(SetupWarning::SharedFileNotRead);
             return Ok(());
         }
-        self.read_file(SHARED_FILE, path.as_ref())
+        self.read_file("AWS_SHARED_CREDENTIALS_FILE", path.as_ref())
     }
 
     /// The credentials of the file replace all of the environment.
@@ -207,7 +200,7 @@ impl Cloud<'_> {
     ) -> Built {
         let bucket = built.map_err(|error| format!("{credentials} cannot be used: {}", cause(&error)))?;
         let mut connection = self.connection(bucket);
-        connection.warnings.push(NO_CHECKSUMS.to_owned());
+        connection.warnings.push(SetupWarning::NoChecksums);
         Ok(connection)
     }
 
@@ -261,7 +254,6 @@ fn s3(cloud: &Cloud<'_>) -> Built {
     use AmazonS3ConfigKey::{
         AccessKeyId, Region, RoleArn, S3Endpoint, SecretAccessKey, Token, WebIdentityTokenFile,
     };
-    const NO_ROLE: &str = "role_arn is not assumed, because that needs a web identity token: use keys that have the permissions themselves";
 
     // The signature covers the same digest, for stores that ignore the checksum.
     let mut builder = AmazonS3Builder::new().with_disable_bulk_delete(true);
@@ -277,7 +269,11 @@ fn s3(cloud: &Cloud<'_>) -> Built {
     let are_given = (has(AccessKeyId) && has(SecretAccessKey)) || (has(WebIdentityTokenFile) && has(RoleArn));
     let ignores_role = has(RoleArn) && (has(AccessKeyId) || !has(WebIdentityTokenFile));
     if let Err(error) = cloud.require_credentials(are_given, "aws_access_key_id and aws_secret_access_key") {
-        return Err(if ignores_role { NO_ROLE.into() } else { error.into() });
+        return Err(if ignores_role {
+            SetupWarning::RoleNotAssumed.to_string().into()
+        } else {
+            error.into()
+        });
     }
 
     // These go into headers, where the crate does not expect other characters.
@@ -291,12 +287,10 @@ fn s3(cloud: &Cloud<'_>) -> Built {
     connection.lifecycle =
         Some(LifecycleReader { bucket, prefix: cloud.prefix.clone(), options: cloud.options() });
     if ignores_role {
-        connection.warnings.push(NO_ROLE.to_owned());
+        connection.warnings.push(SetupWarning::RoleNotAssumed);
     }
     if let Checksums::Refused(cause) = cloud.checksums {
-        connection.warnings.push(format!(
-            "uploads have no checksum, because the store refuses them ({cause}): use an endpoint with TLS"
-        ));
+        connection.warnings.push(SetupWarning::ChecksumsRefused { cause: cause.clone() });
     }
     Ok(connection)
 }

@@ -71,7 +71,7 @@ pub async fn check(report: &mut Report, config: StoreConfig, cluster: Option<&mu
 
     // They may explain a failure.
     for warning in probe.0.warnings() {
-        report.warn("store settings", warning);
+        report.warn("store settings", warning.to_string());
     }
     outcome
 }

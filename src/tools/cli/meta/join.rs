@@ -87,7 +87,9 @@ async fn join(
         // This comes first: the silence of the members says something only if the network has worked before they were asked.
         let reached = reach_majority(&others, etcd.timeout).await;
         let state = members.admit(peer_url, has_started).await.map_err(|error| etcd.error(&error))?;
-        let (InitialState::New, Err(why)) = (state, reached) else { return Ok(state) };
+        let InitialState::New = state else { return Ok(state) };
+        let Err(why) = reached else { return Ok(state) };
+
         if !std::mem::replace(&mut is_waiting, true) {
             message!("waiting for the hosts of the other members: {why}");
         }

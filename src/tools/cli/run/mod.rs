@@ -155,7 +155,10 @@ pub async fn dev(mut args: DevArgs, web_ui: WebUi) -> Outcome {
         |node| {
             let state = match (args.ephemeral, reused) {
                 (true, _) => "removed at the end".to_owned(),
-                (_, true) => format!("reused: {} topics", node.broker().image().topic_names.len()),
+                (_, true) => format!(
+                    "reused: {}",
+                    crate::types::words::count(node.broker().image().topic_names.len(), "topic")
+                ),
                 (_, false) => "new".to_owned(),
             };
             let seconds = (Clock::system().elapsed() - begun).as_secs_f64();

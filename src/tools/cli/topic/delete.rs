@@ -96,7 +96,8 @@ pub async fn run(args: DeleteArgs) -> Outcome {
     ended
 }
 
-fn line(what: String, partitions: usize, bytes: Option<u64>) -> String {
+/// What a deletion removes. `bytes` is `None` if the brokers have not told it.
+pub fn size_line(what: &str, partitions: usize, bytes: Option<u64>) -> String {
     let size = bytes.map(|bytes| format!(", {} in all replicas", words::bytes(bytes)));
     format!("{what}: {}{}", count(partitions, "partition"), size.unwrap_or_default())
 }
@@ -113,9 +114,13 @@ async fn describe(cluster: &mut Cluster, names: &[String], ids: &[TopicId]) -> V
     let mut lines = Vec::new();
     for topic in &topics {
         let name = name_of(topic);
-        lines.push(line(format!("topic {name}"), topic.partitions.len(), sizes.of(&name, None).size_bytes));
-        super::tiers::mention_bucket(cluster, topic).await;
+        lines.push(size_line(
+            &format!("topic {name}"),
+            topic.partitions.len(),
+            sizes.of(&name, None).size_bytes,
+        ));
     }
+    super::tiers::mention_bucket(cluster, &topics).await;
 
     let kept = if ids.is_empty() { Vec::new() } else { strays::all(cluster).await.unwrap_or_default() };
     for id in ids {
@@ -125,8 +130,8 @@ async fn describe(cluster: &mut Cluster, names: &[String], ids: &[TopicId]) -> V
         let kind = if first.is_of_deleted_topic { "deleted topic" } else { "stray logs of" };
         let name = first.topic.as_ref().map_or("an unknown topic", |name| name.as_str());
         let partitions: BTreeSet<i32> = logs.iter().map(|log| log.partition).collect();
-        lines.push(line(
-            format!("{kind} {name} ({id})"),
+        lines.push(size_line(
+            &format!("{kind} {name} ({id})"),
             partitions.len(),
             Some(logs.iter().map(|log| log.size_bytes).sum()),
         ));

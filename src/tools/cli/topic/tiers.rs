@@ -5,10 +5,13 @@ use crate::cli::prelude::*;
 use crate::client::reports::TierReport;
 
 /// Before a confirmation: the sizes of the replicas do not show what is at stake.
-pub async fn mention_bucket(cluster: &mut Cluster, topic: &MetadataResponseTopic) {
-    let remote = reports(cluster, topic).await.into_values().filter_map(|report| report.remote);
-    if let size @ 1.. = remote.map(|remote| remote.size_bytes).sum() {
-        message!("topic {} has {} in the bucket", name_of(topic), words::bytes(size));
+pub async fn mention_bucket(cluster: &mut Cluster, topics: &[MetadataResponseTopic]) {
+    for (topic, partitions) in reports(cluster, topics).await {
+        let size_bytes =
+            partitions.values().filter_map(|report| report.remote).map(|remote| remote.size_bytes).sum();
+        if size_bytes > 0 {
+            message!("topic {topic} has {} in the bucket", words::bytes(size_bytes));
+        }
     }
 }
 

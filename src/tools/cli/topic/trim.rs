@@ -70,7 +70,7 @@ pub async fn run(args: TrimArgs) -> Outcome {
     };
     topic.partitions.retain(|partition| requests.contains_key(&partition.partition_index));
     if args.before.is_some() {
-        super::tiers::mention_bucket(&mut cluster, &topic).await;
+        super::tiers::mention_bucket(&mut cluster, std::slice::from_ref(&topic)).await;
     }
     confirm(args.yes, &what)?;
 

@@ -230,7 +230,9 @@ impl Builder<'_> {
             Key::Candidate(lease) => copy_entry(&known.candidates, &mut image.candidates, lease),
             Key::TopicByName(name) => copy_entry(&known.topic_names, &mut image.topic_names, name),
             Key::TopicById(id) => {
-                if let (Some(value), Some(topic)) = (known.topic_values.get(id), known.topics.get(id)) {
+                if let Some(value) = known.topic_values.get(id)
+                    && let Some(topic) = known.topics.get(id)
+                {
                     self.put_topic(*id, value.as_ref().clone(), topic.mod_revision);
                 }
             }
@@ -239,7 +241,7 @@ impl Builder<'_> {
             }
             Key::Config(entity) => {
                 if let Some(entries) = known.configs.get(entity)
-                    && image.tiers.put(entity, entries).is_ok()
+                    && decode_config(image, entity, entries).is_ok()
                 {
                     image.configs.insert(entity.clone(), Arc::clone(entries));
                 }
@@ -343,7 +345,7 @@ impl Builder<'_> {
             }
             Key::Config(entity) => {
                 let config = Record::<ConfigValue>::decode(value)?.value;
-                image.tiers.put(entity, &config.entries)?;
+                decode_config(image, entity, &config.entries)?;
                 if config.entries.is_empty() && key.stays_when_empty() {
                     image.configs.remove(entity);
                 } else {
@@ -386,6 +388,9 @@ impl Builder<'_> {
             Key::Config(entity) => {
                 image.configs.remove(entity);
                 image.tiers.remove(entity);
+                if let ConfigEntity::RestoredOffsets(part) = entity {
+                    image.restored_offsets.remove(*part);
+                }
             }
             Key::Acls(resource) => drop(Arc::make_mut(&mut image.acls).remove(resource)),
             Key::Held(key) => drop(image.held.remove(key.as_ref())),
@@ -502,6 +507,18 @@ impl Builder<'_> {
             neighbours.filter_map(|(_, topic)| topic.partitions.first()).find(|other| ***other == state);
         equal.cloned().unwrap_or_else(|| Arc::new(state))
     }
+}
+
+/// Puts the entries that are not settings into the typed fields of the image.
+fn decode_config(
+    image: &mut ClusterImage,
+    entity: &ConfigEntity,
+    entries: &BTreeMap<String, String>,
+) -> Result<(), ValueError> {
+    if let ConfigEntity::RestoredOffsets(part) = entity {
+        image.restored_offsets.put(*part, entries);
+    }
+    image.tiers.put(entity, entries)
 }
 
 /// The state of a partition that has no record.

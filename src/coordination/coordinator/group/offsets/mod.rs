@@ -10,7 +10,6 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-use self::backup::SavedOffset;
 use self::pending::{GroupPartition, Pending};
 use self::table::Table;
 use super::command::{
@@ -21,6 +20,7 @@ use super::context::{Context, TransactionPart};
 use super::records::{OffsetCommitValue, Record};
 use crate::metadata::image::ClusterImage;
 use crate::metadata::restore::held;
+use crate::metadata::restored_offsets::SavedOffset;
 use crate::protocol::error::ErrorCode;
 use crate::protocol::records::marker::EndMarker;
 use crate::types::mutation::{Mutation, mutated};

@@ -7,11 +7,12 @@ use ketcd_base::debug;
 
 use super::Writer;
 use crate::coordinator::group::OFFSETS_TOPIC;
-use crate::coordinator::group::offsets::backup::{SavedOffset, encode};
-use crate::coordinator::restored::RestoredOffsets;
+use crate::coordinator::group::offsets::backup::encode;
+use crate::coordinator::restored;
 use crate::coordinator::share::STATE_TOPIC;
 use crate::coordinator::share::shard::ShareShard;
 use crate::metadata::image::ClusterImage;
+use crate::metadata::restored_offsets::SavedOffset;
 use crate::replication::Partition;
 use crate::tier::{TierResult, backup};
 use crate::types::LeaderEpoch;
@@ -65,14 +66,14 @@ impl Writer {
 
     /// Removes the restored offsets of a shard from etcd when their records are committed.
     async fn remove_restored_offsets(&self, image: &ClusterImage, partition: &Partition) {
+        let name = partition.name();
+        let Some(restored) = restored::offsets_of(image, name.topic.as_str(), name.partition) else { return };
         let committed = usize::try_from(partition.log().high_watermark().get()).unwrap_or(usize::MAX);
-        let restored =
-            RestoredOffsets::of(image, partition.name().topic.as_str(), partition.name().partition);
-        let Some(restored) = restored.filter(|restored| restored.records().len() <= committed) else {
+        if committed < restored.records().count() {
             return;
-        };
+        }
 
-        for (entity, _) in restored.parts {
+        for entity in restored.entities() {
             if let Err(error) = self.cx.edit_config(entity, BTreeMap::clear).await {
                 return debug!(%error, "restored offsets are not removed from etcd yet");
             }

@@ -10,13 +10,15 @@ use crate::broker::admin::topics::is_internal;
 use crate::cli::prelude::*;
 use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::coordinator::group::command::Name;
-use crate::coordinator::group::offsets::backup::{self as offsets, SavedOffset};
-use crate::coordinator::restored::{RestoredOffsets, RestoredRecord};
+use crate::coordinator::group::offsets::backup as offsets;
+use crate::coordinator::restored;
 use crate::coordinator::runtime::partition_of;
 use crate::coordinator::share::STATE_TOPIC;
 use crate::metadata::backup::Backup;
 use crate::metadata::image::{ClusterImage, ConfigEntity, PartitionImage, TopicImage};
+use crate::metadata::keys::RestoredShard;
 use crate::metadata::keys::{ConfigValue, Key};
+use crate::metadata::restored_offsets::{self, RestoredOffsets, RestoredRecord, SavedOffset};
 use crate::metadata::tiers;
 use crate::tier::log_backup::LogBackup;
 use crate::tier::{self, Bucket as _, Store, TierResult, backup};
@@ -56,7 +58,7 @@ impl Contents {
     pub async fn read(store: &Store, chosen: Option<&str>) -> Outcome<Self> {
         let mut backup = read_metadata(store, chosen).await?;
         let image = backup.image();
-        backup.retain(|key| !matches!(key, Key::Config(entity) if entity.has_restored_offsets()));
+        backup.retain(|key| !matches!(key, Key::Config(ConfigEntity::RestoredOffsets(_))));
 
         let partitions = read_manifests(store, &image).await.map_err(failed)?;
         let mut unknown = store.folders("topics").await.map_err(failed)?;
@@ -142,7 +144,7 @@ impl Contents {
         }
 
         for (index, records) in shards {
-            RestoredOffsets::put(&mut self.backup, OFFSETS_TOPIC, index, &records);
+            self.put_offsets(RestoredShard::Offsets(index), &records);
         }
         Ok(())
     }
@@ -160,12 +162,18 @@ impl Contents {
             self.cap_at_partition_ends(&mut saved);
 
             let records: Vec<_> = saved.iter().cloned().map(RestoredRecord::StartOffset).collect();
-            RestoredOffsets::put(&mut self.backup, STATE_TOPIC, index, &records);
+            self.put_offsets(RestoredShard::ShareStates(index), &records);
             for one in saved {
                 groups.entry(one.group.clone()).or_default().push(one);
             }
         }
         Ok(groups)
+    }
+
+    fn put_offsets(&mut self, shard: RestoredShard, records: &[RestoredRecord]) {
+        for (key, value) in restored_offsets::encode(shard, records) {
+            self.backup.put(&key, value);
+        }
     }
 
     /// Leaves no offset beyond the end of its partition, where it would skip new records.
@@ -190,7 +198,7 @@ impl Contents {
         topic: &TopicImage,
         index: i32,
     ) -> TierResult<Vec<SavedOffset>> {
-        let restored = RestoredOffsets::of(&self.image, topic.name.as_str(), index);
+        let restored = restored::offsets_of(&self.image, topic.name.as_str(), index);
         for name in
             backup::list(store, &backup::offsets_folder(&self.image.cluster_id, topic.id, index)).await?
         {
@@ -205,7 +213,7 @@ impl Contents {
         }
 
         let records = restored.iter().flat_map(RestoredOffsets::records);
-        Ok(records.filter_map(RestoredRecord::into_offset).collect())
+        Ok(records.filter_map(RestoredRecord::offset).cloned().collect())
     }
 }
 

@@ -175,7 +175,9 @@ fn is_restored_as_it_is(key: &Key) -> bool {
         // The brokers that etcd knows stay, and so do the newer owners of `ketcd apply`.
         Key::BrokerMeta(_) | Key::Config(ConfigEntity::Applied(_)) => false,
         // The flags decide about the store, and restored offsets apply only where their log is lost.
-        Key::Config(entity) => *entity != ConfigEntity::RemoteStore && !entity.has_restored_offsets(),
+        Key::Config(entity) => {
+            !matches!(entity, ConfigEntity::RemoteStore | ConfigEntity::RestoredOffsets(_))
+        }
         _ => true,
     }
 }

@@ -136,7 +136,7 @@ impl Member {
         }
 
         let offsets = Offsets::from([(topic.to_owned(), new.clone())]);
-        let response = commit_as(cluster, &self.group, (&self.id, generation), &offsets).await?;
+        let response = commit_as(cluster, &self.group, &self.id, generation, &offsets).await?;
         let is_stored =
             self.is_still_member(cluster, "the offsets were not committed", first_code(&response))?;
         if is_stored {
