@@ -19,12 +19,12 @@ use crate::sys::files::map::Map;
 pub struct DataFile {
     file: File,
     volume: Arc<Volume>,
-    stores: Mutex<MmapAppender>,
+    appender: Mutex<MmapAppender>,
 }
 
 impl DataFile {
     pub(in crate::sys) fn new(file: File, volume: Arc<Volume>) -> Self {
-        Self { file, volume, stores: Mutex::default() }
+        Self { file, volume, appender: Mutex::default() }
     }
 
     /// Writes all of `bytes` at `position`. Does not wait for a disk: the page cache takes the bytes.
@@ -33,14 +33,14 @@ impl DataFile {
         self.file.write_all_at(bytes, position)
     }
 
-    /// As [`DataFile::write_at`], and cheaper for small pieces that follow each other. Then a failed disk may cause an error only at the next
+    /// As [`DataFile::write_at`], and cheaper for small writes that follow each other. A failed disk may then cause an error only at the next
     /// sync.
     ///
-    /// If the process dies meanwhile, the file has either the beginning of `bytes`, as after every write, or any of them, but not the eight
-    /// from `last` on.
-    pub fn append_at(&self, bytes: &[u8], last: usize, position: u64) -> io::Result<()> {
+    /// If the process dies meanwhile, the file has either a prefix of `bytes`, as after every write, or any part of them without the eight
+    /// bytes at `stored_last_at`.
+    pub fn append_at(&self, bytes: &[u8], stored_last_at: usize, position: u64) -> io::Result<()> {
         self.volume.faults().before_data_write()?;
-        let is_stored = self.stores.lock().store(&self.file, bytes, last, position);
+        let is_stored = self.appender.lock().store(&self.file, bytes, stored_last_at, position);
         if is_stored {
             return Ok(());
         }
@@ -50,6 +50,7 @@ impl DataFile {
     /// Writes `head` and then `body` at `position`, with one system call if possible.
     pub fn write_both_at(&self, head: &[u8], body: &[u8], position: u64) -> io::Result<()> {
         self.volume.faults().before_data_write()?;
+
         let total = head.len() + body.len();
         let mut done = 0;
         while done < total {
@@ -72,23 +73,26 @@ impl DataFile {
         self.file.read_exact_at(buffer, position)
     }
 
-    /// Makes the file, which has `size` bytes, `longer` bytes long. The new bytes read as zeros. With `reserves` they have their disk space,
-    /// and this may wait for the disk; otherwise they use space when they are written.
+    /// Extends the file from `size` to `new_size` bytes. The new bytes read as zeros. With `reserves` they have their disk space, and this
+    /// may wait for the disk; otherwise they use space when they are written.
     ///
     /// Errors: `StorageFull` if the disk (or the test's quota) has no room; an I/O error.
-    pub fn extend(&self, size: u64, longer: u64, reserves: bool) -> io::Result<()> {
+    pub fn extend(&self, size: u64, new_size: u64, reserves: bool) -> io::Result<()> {
         let _call = self.volume.pending().begin_bulk("ftruncate or fallocate");
         let faults = self.volume.faults();
-        let length = longer.saturating_sub(size);
+        let length = new_size.saturating_sub(size);
         faults.before_extension(length)?;
+
         if !reserves {
-            return self.file.set_len(longer);
+            return self.file.set_len(new_size);
         }
+
         let reserved = faults
             .before_fallocate()
             .and_then(|()| rustix::fs::fallocate(&self.file, FallocateFlags::empty(), size, length));
         match reserved {
-            // File systems without fallocate: writing zeros reserves as well. Never before `size`: appends write there at the same time.
+            // On a file system without fallocate, zeros reserve the space as well. They must not begin before `size`, because appends
+            // write there at the same time.
             Err(rustix::io::Errno::OPNOTSUPP) => self.write_zeros(size, length),
             reserved => Ok(reserved?),
         }
@@ -98,12 +102,13 @@ impl DataFile {
     pub fn write_zeros(&self, position: u64, length: u64) -> io::Result<()> {
         const ZEROS: &[u8] = &[0; 64 * 1024];
         self.volume.faults().before_data_write()?;
+
         let end = position + length;
         let mut at = position;
         while at < end {
-            let step = usize::try_from(end - at).unwrap_or(usize::MAX).min(ZEROS.len());
-            self.file.write_all_at(ZEROS.get(..step).unwrap_or_default(), at)?;
-            at += step as u64;
+            let chunk_bytes = usize::try_from(end - at).unwrap_or(usize::MAX).min(ZEROS.len());
+            self.file.write_all_at(ZEROS.get(..chunk_bytes).unwrap_or_default(), at)?;
+            at += chunk_bytes as u64;
         }
         Ok(())
     }

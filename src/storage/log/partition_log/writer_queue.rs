@@ -28,12 +28,19 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Work on a log that may wait for a disk.
 type Job = Box<dyn FnOnce(&Arc<Log>, &mut WriterState) + Send + 'static>;
 
-/// A job that runs `work`, and its result.
+/// A job, and the kind of threads that it asks for.
+struct QueuedJob {
+    kind: Work,
+    job: Job,
+}
+
+/// Returns a job that runs `work`, and the future of its result.
 fn job_with_result<T: Send + 'static, E: From<Unusable> + Send + 'static>(
     work: impl FnOnce(&Arc<Log>, &mut WriterState) -> Result<T, E> + Send + 'static,
 ) -> (Job, MaybeFuture<Result<T, E>>) {
     let (sender, result) = MaybeFuture::promise(|| Err(Unusable::Closed.into()));
-    (Box::new(move |log, state| drop(sender.send(work(log, state)))), result)
+    let job: Job = Box::new(move |log, state| drop(sender.send(work(log, state))));
+    (job, result)
 }
 
 /// The writer of a log, and who waits for it.
@@ -56,8 +63,8 @@ impl Writes {
 /// The state of a log's writer, and the queued jobs.
 pub(in crate::log) struct WriterQueue {
     pub state: WriterState,
-    /// Bound: requests in flight for this partition, which the server's memory budget bounds.
-    waiting: VecDeque<(Work, Job)>,
+    /// It has no more jobs than there are requests in flight for this partition, which the server's memory budget limits.
+    waiting: VecDeque<QueuedJob>,
 }
 
 impl std::fmt::Debug for WriterQueue {
@@ -127,9 +134,9 @@ impl WriterGuard<'_> {
         self,
         work: impl FnOnce(&Arc<Log>, &mut WriterState) -> Result<T, E> + Send + 'static,
     ) -> MaybeFuture<Result<T, E>> {
-        let (job, step) = job_with_result(work);
-        self.log.writes.queue.lock().waiting.push_front((Work::Append, job));
-        step
+        let (job, result) = job_with_result(work);
+        self.log.writes.queue.lock().waiting.push_front(QueuedJob { kind: Work::Append, job });
+        result
     }
 }
 
@@ -142,6 +149,7 @@ impl Drop for WriterGuard<'_> {
             return;
         }
         drop(queue);
+
         let log = Arc::clone(self.log);
         self.log.log_dir().storage.run(Work::Append, move || log.drain(Work::Append, state));
     }
@@ -160,9 +168,11 @@ impl Log {
     pub(super) fn try_take_writer(self: &Arc<Self>) -> Option<WriterGuard<'_>> {
         let others_wait = self.writes.quick.try_lock_for(QUICK_WRITE_MAX)?;
         let mut queue = self.writes.queue.lock();
-        if !matches!(&queue.state, WriterState::Open(writer) if !writer.may_wait(self)) {
+        let WriterState::Open(writer) = &queue.state else { return None };
+        if writer.may_wait(self) {
             return None;
         }
+
         let state = std::mem::replace(&mut queue.state, WriterState::Busy);
         Some(WriterGuard { log: self, state, _others_wait: others_wait })
     }
@@ -204,9 +214,9 @@ impl Log {
         kind: Work,
         work: impl FnOnce(&Arc<Self>, &mut WriterState) -> Result<T, E> + Send + 'static,
     ) -> MaybeFuture<Result<T, E>> {
-        let (job, step) = job_with_result(work);
+        let (job, result) = job_with_result(work);
         self.push(kind, job);
-        step
+        result
     }
 
     /// As [`Log::submit_as`], but blocks the calling thread until the result arrives or `stop` is set, since a stopping broker
@@ -218,8 +228,9 @@ impl Log {
         stop: &Stop,
     ) -> Option<T> {
         let (sender, receiver) = mpsc::sync_channel(1);
-        // The caller may have given up.
+        // The send fails if the caller has given up.
         self.enqueue(kind, move |log, state| drop(sender.send(work(log, state))));
+
         loop {
             match receiver.recv_timeout(POLL_INTERVAL) {
                 Ok(result) => return Some(result),
@@ -243,21 +254,23 @@ impl Log {
         self.push(kind, Box::new(job));
     }
 
+    /// Queues `job`, and hands the writer to a storage thread unless a thread has it already.
     fn push(self: &Arc<Self>, kind: Work, job: Job) {
         let mut queue = self.writes.queue.lock();
-        queue.waiting.push_back((kind, job));
+        queue.waiting.push_back(QueuedJob { kind, job });
         if matches!(queue.state, WriterState::Busy) {
             return;
         }
         let state = std::mem::replace(&mut queue.state, WriterState::Busy);
         drop(queue);
+
         let log = Arc::clone(self);
-        let lane = self.lane(kind);
-        self.log_dir().storage.run(lane, move || log.drain(lane, state));
+        let pool = self.pool_for(kind);
+        self.log_dir().storage.run(pool, move || log.drain(pool, state));
     }
 
-    /// The threads for the next job, which is of this `kind`.
-    fn lane(&self, kind: Work) -> Work {
+    /// The pool of threads for the next job, which is of this `kind`. An append to a log that is not recovered runs the recovery first.
+    fn pool_for(&self, kind: Work) -> Work {
         if kind == Work::Append && !self.is_recovered() { Work::Recover } else { kind }
     }
 
@@ -282,27 +295,26 @@ impl Log {
         storage.run(Work::Append, move || self.drain(Work::Append, WriterState::Closed(closed)));
     }
 
-    /// Runs the queued jobs on this thread, which belongs to `lane`, then puts the state back.
-    fn drain(self: Arc<Self>, lane: Work, mut state: WriterState) {
+    /// Runs the queued jobs on this thread, which belongs to `pool`, then puts the state back.
+    fn drain(self: Arc<Self>, pool: Work, mut state: WriterState) {
         loop {
-            let job = {
-                let mut queue = self.writes.queue.lock();
-                match queue.waiting.pop_front() {
-                    Some((kind, job)) if ![Work::Append, lane].contains(&self.lane(kind)) => {
-                        // Other logs need this thread: checks and recoveries run on their own threads.
-                        let next = self.lane(kind);
-                        queue.waiting.push_front((kind, job));
-                        drop(queue);
-                        let storage = self.log_dir().storage.clone();
-                        return storage.run(next, move || self.drain(next, state));
-                    }
-                    Some((_, job)) => job,
-                    None => {
-                        queue.state = state;
-                        return;
-                    }
-                }
+            let mut queue = self.writes.queue.lock();
+            let Some(QueuedJob { kind, job }) = queue.waiting.pop_front() else {
+                queue.state = state;
+                return;
             };
+
+            let next_pool = self.pool_for(kind);
+            if next_pool != Work::Append && next_pool != pool {
+                // Other logs need this thread: checks and recoveries run on their own threads.
+                queue.waiting.push_front(QueuedJob { kind, job });
+                drop(queue);
+                let storage = self.log_dir().storage.clone();
+                storage.run(next_pool, move || self.drain(next_pool, state));
+                return;
+            }
+            drop(queue);
+
             if catch_unwind(AssertUnwindSafe(|| job(&self, &mut state))).is_err() {
                 error!(partition = %self.partition(), "a job on the log panicked; the log is recovered");
                 self.reopen_unfinished(&mut state);
@@ -316,6 +328,7 @@ impl Log {
         state: &'a mut WriterState,
     ) -> Result<&'a mut Writer, Unusable> {
         self.log_dir().check()?;
+
         if let WriterState::Moved(switch) = state
             && !self.log_dir().stopped.load(Ordering::Acquire)
         {
@@ -325,6 +338,7 @@ impl Log {
             })?;
             *state = WriterState::Closed(closed);
         }
+
         if let WriterState::Closed(closed) = state {
             if self.log_dir().stopped.load(Ordering::Acquire) {
                 return Err(Unusable::Closed);
@@ -332,11 +346,7 @@ impl Log {
             match open::open(self, closed, false) {
                 Ok(writer) => self.opened(state, writer),
                 Err(error) if error.is_damage() => {
-                    // Another attempt would find the same damage.
-                    self.note_opened();
-                    error!(partition = %self.partition(), %error, "log is not served");
-                    *state = WriterState::Damaged(Box::new(error.clone()));
-                    self.report_damage();
+                    self.keep_closed_as_damaged(state, &error);
                     return Err(error);
                 }
                 Err(error) => {
@@ -345,11 +355,20 @@ impl Log {
                 }
             }
         }
+
         match state {
             WriterState::Open(writer) => Ok(writer),
             WriterState::Damaged(error) | WriterState::Gone(error) => Err(Unusable::clone(error)),
             _ => Err(Unusable::Closed),
         }
+    }
+
+    /// Keeps the log closed, because another attempt to open it would find the same damage.
+    fn keep_closed_as_damaged(self: &Arc<Self>, state: &mut WriterState, error: &Unusable) {
+        self.note_opened();
+        error!(partition = %self.partition(), %error, "log is not served");
+        *state = WriterState::Damaged(Box::new(error.clone()));
+        self.report_damage();
     }
 
     pub(in crate::log) fn opened(self: &Arc<Self>, state: &mut WriterState, writer: Writer) {
@@ -364,9 +383,10 @@ impl Log {
         kind: Work,
         work: impl FnOnce(&Arc<Self>) -> Result<T, ReadError> + Send + 'static,
     ) -> MaybeFuture<Result<T, ReadError>> {
-        let (sender, step) = MaybeFuture::promise(|| Err(Unusable::Closed.into()));
+        let (sender, result) = MaybeFuture::promise(|| Err(Unusable::Closed.into()));
         let log = Arc::clone(self);
         let run = move || drop(sender.send(work(&log)));
+
         if self.is_open() {
             self.log_dir().storage.run(kind, run);
         } else {
@@ -378,7 +398,7 @@ impl Log {
                 log.log_dir().storage.run(kind, run);
             });
         }
-        step
+        result
     }
 
     /// Why the log has no segments.
