@@ -53,10 +53,12 @@ impl Failures {
 
     /// The failures that began at least `time` ago. A failed connection counts as one failure for all of its partitions.
     pub fn lasting(&self, time: Duration) -> Vec<LastingFailure> {
-        let lasts = |failure: &&LastingFailure| failure.since.elapsed() >= time;
-        match self.connection.as_ref().filter(lasts) {
-            Some(connection) => vec![connection.clone()],
-            None => self.partitions.values().filter(lasts).cloned().collect(),
+        let lasts = |failure: &LastingFailure| failure.since.elapsed() >= time;
+        if let Some(connection) = &self.connection
+            && lasts(connection)
+        {
+            return vec![connection.clone()];
         }
+        self.partitions.values().filter(|failure| lasts(failure)).cloned().collect()
     }
 }

@@ -47,7 +47,7 @@ pub struct Fetchers {
 
 /// State that all workers share.
 struct FetcherContext {
-    keys: ReplicationConfig,
+    config: ReplicationConfig,
     security: Arc<ClientSecurity>,
     links: Arc<Links>,
     me: BrokerId,
@@ -67,9 +67,16 @@ struct Following {
     runtime: Option<Runtime>,
     /// The partitions that are followed.
     followed: HashMap<PartitionId, Followed>,
-    workers: HashMap<(BrokerId, usize), Arc<Inbox>>,
+    workers: HashMap<WorkerId, Arc<Inbox>>,
     addresses: BTreeMap<BrokerId, Arc<str>>,
     stopped: bool,
+}
+
+/// Names a worker: a leader, and one of the `num.replica.fetchers` parts of its partitions.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct WorkerId {
+    leader: BrokerId,
+    shard: usize,
 }
 
 /// A partition that this broker follows.
@@ -94,8 +101,9 @@ impl Followed {
 impl PartialEq for Followed {
     fn eq(&self, other: &Self) -> bool {
         self.has_same_role(other)
-            && (self.leader, self.in_sync, self.is_throttled)
-                == (other.leader, other.in_sync, other.is_throttled)
+            && self.leader == other.leader
+            && self.in_sync == other.in_sync
+            && self.is_throttled == other.is_throttled
     }
 }
 
@@ -119,12 +127,12 @@ impl Fetchers {
     /// Starts no thread before a partition is followed.
     pub fn new(
         me: BrokerId,
-        keys: ReplicationConfig,
+        config: ReplicationConfig,
         security: Arc<ClientSecurity>,
         links: Arc<Links>,
     ) -> Self {
         let shared = FetcherContext {
-            keys,
+            config,
             security,
             links,
             me,
@@ -139,19 +147,20 @@ impl Fetchers {
     /// Applies the addresses of all brokers, and the broker epoch of this one. Cost without changes: one comparison for each broker.
     pub fn set_brokers(&self, image: &ClusterImage, me: ReplicaEntry) {
         self.shared.epoch.store(me.epoch.get(), Ordering::Release);
-        let listener = self.shared.keys.inter_broker_listener.as_deref();
+        let listener = self.shared.config.inter_broker_listener.as_deref();
         let addresses: BTreeMap<BrokerId, Arc<str>> = image
             .brokers
             .values()
             .filter_map(|broker| Some((broker.id, address_of(broker, listener)?.into())))
             .collect();
+
         let mut state = self.state.lock();
         if state.addresses == addresses {
             return;
         }
-        for ((leader, _), inbox) in &state.workers {
+        for (worker, inbox) in &state.workers {
             // A broker that is offline may return before its new address is known: keep the old one until then.
-            if let Some(address) = addresses.get(leader) {
+            if let Some(address) = addresses.get(&worker.leader) {
                 inbox.update(|changes| changes.address = Some(Arc::clone(address)));
             }
         }
@@ -165,18 +174,20 @@ impl Fetchers {
 
     /// Applies the leader that `partition` follows now. `record` is the state that the partition has applied. Cheap if nothing changed.
     pub fn follow(&self, partition: &Arc<Partition>, record: &PartitionImage) {
-        let key = (partition.topic_id(), partition.name().partition);
+        let index = partition.name().partition;
+        let key = (partition.topic_id(), index);
         let me = self.shared.me;
         let is_in_isr = record.isr.iter().any(|entry| entry.id == me);
-        let is_listed = || partition.log().config().throttled_followers.include(key.1, me);
-        let now = partition.following().map(|(leader, epoch)| Followed {
+        let is_listed = || partition.log().config().throttled_followers.include(index, me);
+
+        let followed = partition.following().map(|(leader, epoch)| Followed {
             partition: Arc::downgrade(partition),
             leader,
             epoch,
             in_sync: !record.recovering && is_in_isr,
             is_throttled: !is_in_isr && (record.adding.contains(&me) || is_listed()),
         });
-        self.set_followed(key, now);
+        self.set_followed(key, followed);
     }
 
     /// Stops following a partition that this broker no longer holds.
@@ -184,51 +195,51 @@ impl Fetchers {
         self.set_followed(key, None);
     }
 
-    fn set_followed(&self, key: PartitionId, now: Option<Followed>) {
+    /// Tells the workers of the old and the new leader about a change. `None` stops following the partition.
+    fn set_followed(&self, key: PartitionId, new: Option<Followed>) {
         let mut state = self.state.lock();
-        if state.stopped || state.followed.get(&key) == now.as_ref() {
+        if state.stopped || state.followed.get(&key) == new.as_ref() {
             return;
         }
-        let before = match &now {
-            Some(now) => state.followed.insert(key, now.clone()),
+        let old = match &new {
+            Some(new) => state.followed.insert(key, new.clone()),
             None => state.followed.remove(&key),
         };
-        let shard = shard_of(key, self.shared.keys.fetchers);
-        if let Some(before) = before
-            && now.as_ref().is_none_or(|now| now.leader != before.leader)
-            && let Some(inbox) = state.workers.get(&(before.leader, shard))
+
+        let shard = shard_of(key, self.shared.config.fetchers);
+        if let Some(old) = old
+            && new.as_ref().is_none_or(|new| new.leader != old.leader)
+            && let Some(inbox) = state.workers.get(&WorkerId { leader: old.leader, shard })
         {
             inbox.set_partition(key, None);
         }
-        if let Some(now) = now {
-            self.worker(&mut state, now.leader, shard).set_partition(key, Some(now));
+        if let Some(new) = new {
+            let inbox = self.ensure_worker(&mut state, WorkerId { leader: new.leader, shard });
+            inbox.set_partition(key, Some(new));
         }
     }
 
-    /// Returns the worker for one part of a leader's partitions, and starts it if there is none.
-    fn worker(&self, state: &mut Following, leader: BrokerId, shard: usize) -> Arc<Inbox> {
-        if let Some(inbox) = state.workers.get(&(leader, shard)) {
+    /// Returns the inbox of a worker, and starts the worker if it does not run yet.
+    fn ensure_worker(&self, state: &mut Following, id: WorkerId) -> Arc<Inbox> {
+        if let Some(inbox) = state.workers.get(&id) {
             return Arc::clone(inbox);
         }
+
         let inbox = Arc::new(Inbox::default());
-        inbox.update(|changes| changes.address = state.addresses.get(&leader).cloned());
-        let runtime = state.runtime.get_or_insert_with(|| {
-            Builder::new_multi_thread()
-                .worker_threads(self.shared.keys.fetchers.clamp(1, THREADS_MAX))
-                .thread_name("ketcd-fetcher")
-                .enable_all()
-                .build()
-                .expect("threads can be started")
-        });
-        let worker = Worker::new(leader, Arc::clone(&self.shared), Arc::clone(&inbox));
+        inbox.update(|changes| changes.address = state.addresses.get(&id.leader).cloned());
+
+        let runtime = state.runtime.get_or_insert_with(|| start_runtime(self.shared.config.fetchers));
+        let worker = Worker::new(id.leader, Arc::clone(&self.shared), Arc::clone(&inbox));
         task::spawn_on(runtime.handle(), worker.run());
-        state.workers.insert((leader, shard), Arc::clone(&inbox));
+        state.workers.insert(id, Arc::clone(&inbox));
         inbox
     }
 
     /// Makes all workers look at the links to their leaders.
     pub fn wake(&self) {
-        self.state.lock().workers.values().for_each(|inbox| inbox.changed.notify_one());
+        for inbox in self.state.lock().workers.values() {
+            inbox.changed.notify_one();
+        }
     }
 
     /// The failures that have lasted for at least `time`.
@@ -240,10 +251,14 @@ impl Fetchers {
     /// continues; the partitions refuse what is outdated by then.
     pub fn restart(&self) {
         let mut state = self.state.lock();
-        state.runtime.take().into_iter().for_each(Runtime::shutdown_background);
+        if let Some(runtime) = state.runtime.take() {
+            runtime.shutdown_background();
+        }
         state.workers.clear();
+
         for (key, followed) in state.followed.clone() {
-            let inbox = self.worker(&mut state, followed.leader, shard_of(key, self.shared.keys.fetchers));
+            let shard = shard_of(key, self.shared.config.fetchers);
+            let inbox = self.ensure_worker(&mut state, WorkerId { leader: followed.leader, shard });
             inbox.set_partition(key, Some(followed));
         }
     }
@@ -277,7 +292,9 @@ impl Inbox {
 
     /// `None`: the worker stops following the partition.
     fn set_partition(&self, key: PartitionId, followed: Option<Followed>) {
-        self.update(|changes| drop(changes.partitions.insert(key, followed)));
+        self.update(|changes| {
+            changes.partitions.insert(key, followed);
+        });
     }
 
     fn take_partitions(&self) -> BTreeMap<PartitionId, Option<Followed>> {
@@ -289,8 +306,18 @@ impl Inbox {
     }
 }
 
+fn start_runtime(fetchers: usize) -> Runtime {
+    Builder::new_multi_thread()
+        .worker_threads(fetchers.clamp(1, THREADS_MAX))
+        .thread_name("ketcd-fetcher")
+        .enable_all()
+        .build()
+        .expect("threads can be started")
+}
+
 /// Returns the fetcher that handles a partition of a leader: always the same one.
-fn shard_of((topic, partition): PartitionId, fetchers: usize) -> usize {
+fn shard_of(key: PartitionId, fetchers: usize) -> usize {
+    let (topic, partition) = key;
     let (high, low) = topic.uuid().as_u64_pair();
     let hash = (high ^ low).wrapping_mul(31).wrapping_add(u64::from(partition.unsigned_abs()));
     let shards = u64::try_from(fetchers).unwrap_or(1).max(1);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::log::{AppendError, Diverged, RemovalReason, Unusable};
+use crate::log::{AppendError, Diverged, Log, RemovalReason, Unusable};
 use crate::protocol::error::ErrorCode;
 use crate::protocol::messages::fetch_response::{EpochEndOffset, FetchedPartition};
 use crate::protocol::records::batch;
@@ -71,27 +71,30 @@ pub struct FollowerState {
 /// Applies the leader's response for one partition. The partition refuses responses that belong to another leader epoch.
 pub fn apply(
     partition: &Arc<Partition>,
-    follows: FollowerState,
+    follower_state: FollowerState,
     response: FetchedPartition,
 ) -> ResponseApplied {
     match response.error {
         ErrorCode::None => {}
-        ErrorCode::OffsetOutOfRange => return out_of_range(partition, follows, &response),
+        ErrorCode::OffsetOutOfRange => return out_of_range(partition, follower_state, &response),
         error => return failed(FetchFailure::Refused(error)),
     }
     if response.diverging_epoch != EpochEndOffset::default() {
-        return diverged(partition, follows, &response);
+        return diverged(partition, follower_state, &response);
     }
-    let (Some(high_watermark), Some(log_start)) =
-        (Offset::new(response.high_watermark), Offset::new(response.log_start_offset))
-    else {
+
+    let Some(high_watermark) = Offset::new(response.high_watermark) else {
         return failed(FetchFailure::InvalidResponse("a negative offset"));
     };
-    if !follows.in_sync && has_unchecked_end(partition, log_start) {
-        return restart(partition, follows.epoch, log_start);
+    let Some(log_start) = Offset::new(response.log_start_offset) else {
+        return failed(FetchFailure::InvalidResponse("a negative offset"));
+    };
+    if !follower_state.in_sync && has_unchecked_end(partition, log_start) {
+        return restart(partition, follower_state.epoch, log_start);
     }
+
     let this = Arc::clone(partition);
-    let update_offsets = move || this.update_from_leader(follows.epoch, high_watermark, log_start);
+    let update_offsets = move || this.update_from_leader(follower_state.epoch, high_watermark, log_start);
     let Some(records) = response.records.into_iter().next() else {
         // The next fetch then has the new log start: DeleteRecords waits for it.
         return update_offsets().map(Ok);
@@ -99,7 +102,8 @@ pub fn apply(
     if leaves_out_uncommitted(&records, partition.log().log_end_offset(), high_watermark) {
         return failed(FetchFailure::InvalidResponse("uncommitted offsets are missing"));
     }
-    partition.append_as_follower(records, follows.epoch).map(move |appended| {
+
+    partition.append_as_follower(records, follower_state.epoch).map(move |appended| {
         // Only the leader's start frees a disk that is full of evicted records.
         if matches!(
             appended,
@@ -111,8 +115,9 @@ pub fn apply(
     })
 }
 
-/// Whether a log ends where its leader's begins, so that the leader lacks the epochs that would show a divergence, and that matters. A tiered
-/// leader may also lack the marker of a transaction (rule R6), which would then stay open.
+/// Whether a log ends where its leader's begins, and must not simply continue there. After a missed election it may have diverged, and the
+/// leader lacks the epochs that would show that. A tiered leader may also lack the marker of a transaction (rule R6), which would then stay
+/// open.
 fn has_unchecked_end(partition: &Partition, leader_start: Offset) -> bool {
     let log = partition.log();
     let is_undecided = log.last_stable_offset() < leader_start && partition.tier().is_some();
@@ -140,41 +145,44 @@ const fn failed(failure: FetchFailure) -> ResponseApplied {
 /// Truncates the log to where the leader's epoch ends (rule F2). The next fetch compares the epochs again.
 fn diverged(
     partition: &Arc<Partition>,
-    follows: FollowerState,
+    follower_state: FollowerState,
     response: &FetchedPartition,
 ) -> ResponseApplied {
     let diverging = &response.diverging_epoch;
     let Some(leader_end) = Offset::new(diverging.end_offset) else {
         return failed(FetchFailure::InvalidResponse("a negative end offset of an epoch"));
     };
+
     let log = partition.log();
     let epoch_end = (LeaderEpoch(diverging.epoch), leader_end);
     let cut = follower::truncation(log.as_ref(), log.high_watermark(), epoch_end);
-    let ends_with_empty_epoch = || {
-        log.epoch_of(cut.to)
-            != cut.to.get().checked_sub(1).and_then(Offset::new).and_then(|last| log.epoch_of(last))
-    };
-    if cut.to >= log.log_end_offset() && !ends_with_empty_epoch() {
+    if cut.to >= log.log_end_offset() && !epoch_begins_at(log, cut.to) {
         return failed(FetchFailure::InvalidResponse("the logs diverge only after the end of this one"));
     }
 
     // The leader has no epochs before its start, so the logs may diverge earlier.
     let may_diverge_earlier = leader_end.get() <= response.log_start_offset;
-    if may_diverge_earlier && !follows.in_sync && partition.missed_election().is_some() {
-        return truncate(partition, follows, cut.to.min(log.log_start_offset()));
+    if may_diverge_earlier && !follower_state.in_sync && partition.missed_election().is_some() {
+        return truncate(partition, follower_state, cut.to.min(log.log_start_offset()));
     }
-    truncate(partition, follows, cut.to)
+    truncate(partition, follower_state, cut.to)
+}
+
+/// Whether the leader epoch changes at `offset`. At the end of the log that is an epoch without records, which a truncation removes.
+fn epoch_begins_at(log: &Log, offset: Offset) -> bool {
+    let previous = offset.get().checked_sub(1).and_then(Offset::new);
+    log.epoch_of(offset) != previous.and_then(|previous| log.epoch_of(previous))
 }
 
 /// Truncates the log, but no committed records (rule F3): an in-sync replica has no record below its high watermark that the leader lacks.
 /// A replica that is not in sync may have been skipped by an unclean election, or by a leader that lost its data: its records are set
 /// aside.
-fn truncate(partition: &Arc<Partition>, follows: FollowerState, to: Offset) -> ResponseApplied {
+fn truncate(partition: &Arc<Partition>, follower_state: FollowerState, to: Offset) -> ResponseApplied {
     let high_watermark = partition.log().high_watermark();
-    let epoch = follows.epoch;
+    let epoch = follower_state.epoch;
     if to < high_watermark {
         events::CUTS_BELOW_HIGH_WATERMARK.count();
-        if follows.in_sync {
+        if follower_state.in_sync {
             return failed(FetchFailure::CommittedDataMissing { epoch, to, high_watermark });
         }
     }
@@ -187,16 +195,15 @@ fn truncate(partition: &Arc<Partition>, follows: FollowerState, to: Offset) -> R
         Diverged::Uncommitted { epoch }
     };
 
-    let before = (log.log_end_offset(), log.latest_epoch());
-    partition.follow(epoch, |log| log.truncate_diverged(to, records)).map(move |cut| {
-        cut.map_err(FetchFailure::from)?;
-        // The next fetch would get the same response immediately.
-        let is_same = before == (log.log_end_offset(), log.latest_epoch());
-        if is_same {
-            Err(FetchFailure::InvalidResponse("nothing to truncate where the logs diverge"))
-        } else {
-            Ok(())
+    let end_before = log.log_end_offset();
+    let epoch_before = log.latest_epoch();
+    partition.follow(epoch, |log| log.truncate_diverged(to, records)).map(move |truncated| {
+        truncated.map_err(FetchFailure::from)?;
+        if log.log_end_offset() == end_before && log.latest_epoch() == epoch_before {
+            // The next fetch would get the same response immediately.
+            return Err(FetchFailure::InvalidResponse("nothing to truncate where the logs diverge"));
         }
+        Ok(())
     })
 }
 
@@ -216,6 +223,7 @@ fn restart(partition: &Arc<Partition>, epoch: LeaderEpoch, at: Offset) -> Respon
             .follow(epoch, |log| log.restart_at(at, reason))
             .map(|done| done.map_err(FetchFailure::from));
     };
+
     let position = partition.position();
     let partition = Arc::clone(partition);
     MaybeFuture::Pending(Box::pin(async move {
@@ -232,25 +240,28 @@ fn restart(partition: &Arc<Partition>, epoch: LeaderEpoch, at: Offset) -> Respon
 /// Handles OFFSET_OUT_OF_RANGE (rule F8). A ketcd leader sends its log start offset with it, and its log end offset as high watermark.
 fn out_of_range(
     partition: &Arc<Partition>,
-    follows: FollowerState,
+    follower_state: FollowerState,
     response: &FetchedPartition,
 ) -> ResponseApplied {
-    let bounds = (Offset::new(response.log_start_offset), Offset::new(response.high_watermark));
-    let (Some(leader_start), Some(leader_end)) = bounds else {
+    let Some(leader_start) = Offset::new(response.log_start_offset) else {
         return failed(FetchFailure::Refused(ErrorCode::OffsetOutOfRange));
     };
+    let Some(leader_end) = Offset::new(response.high_watermark) else {
+        return failed(FetchFailure::Refused(ErrorCode::OffsetOutOfRange));
+    };
+
     let high_watermark = partition.log().high_watermark();
     match follower::out_of_range(partition.position(), leader_start, leader_end) {
-        OutOfRange::StartAt(to) if to < high_watermark && follows.in_sync => {
+        OutOfRange::StartAt(to) if to < high_watermark && follower_state.in_sync => {
             if leader_end < partition.log().log_end_offset() {
-                failed(FetchFailure::CommittedDataMissing { epoch: follows.epoch, to, high_watermark })
+                failed(FetchFailure::CommittedDataMissing { epoch: follower_state.epoch, to, high_watermark })
             } else {
                 // The leader refuses only replicas outside of the ISR: the image of this broker is older.
                 failed(FetchFailure::Refused(ErrorCode::OffsetOutOfRange))
             }
         }
-        OutOfRange::StartAt(start) => restart(partition, follows.epoch, start),
-        OutOfRange::TruncateTo(end) => truncate(partition, follows, end),
+        OutOfRange::StartAt(start) => restart(partition, follower_state.epoch, start),
+        OutOfRange::TruncateTo(end) => truncate(partition, follower_state, end),
         OutOfRange::Retry => failed(FetchFailure::Refused(ErrorCode::OffsetOutOfRange)),
     }
 }

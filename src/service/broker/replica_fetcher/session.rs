@@ -11,6 +11,7 @@ use smallvec::SmallVec;
 
 use crate::broker::context::partitions::PartitionId;
 use crate::protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic};
+use crate::types::TopicId;
 
 #[derive(Debug)]
 struct SessionPartition {
@@ -53,7 +54,11 @@ impl Session {
     /// Whether the next request contains changes, and the leader would accept it as the next one of the session. It may then be sent before
     /// the last response arrives.
     pub fn may_interrupt(&self) -> bool {
-        self.epoch > 0 && !(self.changed.is_empty() && self.forgotten.is_empty())
+        self.epoch > 0 && self.has_changes()
+    }
+
+    fn has_changes(&self) -> bool {
+        !self.changed.is_empty() || !self.forgotten.is_empty()
     }
 
     /// Whether no request was sent yet. Changes after the first request must wait until the leader has assigned an id.
@@ -90,14 +95,16 @@ impl Session {
         self.sent += 1;
         let mut request =
             FetchRequest { session_id: self.id, session_epoch: self.epoch, ..FetchRequest::default() };
+
         let is_full = self.epoch == 0;
         if is_full {
             self.changed.extend(self.partitions.keys());
         }
         for key in std::mem::take(&mut self.changed) {
+            let (topic, _) = key;
             if let Some(partition) = self.partitions.get_mut(&key) {
                 partition.since.get_or_insert(number);
-                push(&mut request.topics, key, partition.asked);
+                add_partition(&mut request.topics, topic, partition.asked);
             }
         }
         if is_full {
@@ -106,14 +113,7 @@ impl Session {
         }
 
         for (topic, index) in std::mem::take(&mut self.forgotten) {
-            match request.forgotten_topics.last_mut().filter(|last| last.id == topic.uuid()) {
-                Some(last) => last.partitions.push(index),
-                None => request.forgotten_topics.push(ForgottenTopic {
-                    id: topic.uuid(),
-                    partitions: vec![index],
-                    ..ForgottenTopic::default()
-                }),
-            }
+            add_forgotten(&mut request, topic, index);
         }
         self.epoch = self.epoch.checked_add(1).unwrap_or(1);
         request
@@ -134,14 +134,15 @@ impl Session {
     pub fn asked(&self, key: PartitionId) -> Option<FetchPartition> {
         let number = self.responses.checked_sub(1)?;
         let partition = self.partitions.get(&key)?;
-        partition.since.is_some_and(|since| since <= number).then_some(partition.asked)
+        if partition.since? <= number { Some(partition.asked) } else { None }
     }
 }
 
-fn push(topics: &mut SmallVec<[FetchTopic; 1]>, (topic, _): PartitionId, asked: FetchPartition) {
-    match topics.last_mut().filter(|last| last.id == topic.uuid()) {
-        Some(last) => last.partitions.push(asked),
-        None => topics.push(FetchTopic {
+/// Adds a partition to a request. Partitions come sorted, so only the last topic can be the same.
+fn add_partition(topics: &mut SmallVec<[FetchTopic; 1]>, topic: TopicId, asked: FetchPartition) {
+    match topics.last_mut() {
+        Some(last) if last.id == topic.uuid() => last.partitions.push(asked),
+        _ => topics.push(FetchTopic {
             id: topic.uuid(),
             partitions: SmallVec::from_iter([asked]),
             ..FetchTopic::default()
@@ -149,10 +150,21 @@ fn push(topics: &mut SmallVec<[FetchTopic; 1]>, (topic, _): PartitionId, asked: 
     }
 }
 
+/// As [`add_partition`], for a partition that leaves the session.
+fn add_forgotten(request: &mut FetchRequest, topic: TopicId, index: i32) {
+    match request.forgotten_topics.last_mut() {
+        Some(last) if last.id == topic.uuid() => last.partitions.push(index),
+        _ => request.forgotten_topics.push(ForgottenTopic {
+            id: topic.uuid(),
+            partitions: vec![index],
+            ..ForgottenTopic::default()
+        }),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::TopicId;
 
     fn key(topic: u128, index: i32) -> PartitionId {
         (TopicId::new(uuid::Uuid::from_u128(topic)).unwrap(), index)

@@ -38,7 +38,7 @@ impl Worker {
             quiet_since: now,
             quiet_limit: limit.max(wait + limit / 2),
             extra_time: Duration::ZERO,
-            times_out_at: now + self.shared.keys.socket_timeout + wait,
+            times_out_at: now + self.shared.config.socket_timeout + wait,
         }
     }
 

@@ -1,21 +1,38 @@
 //! Pending disk accesses of partitions, their results, and retries after errors.
 
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
 use futures_util::stream::StreamExt as _;
 use ketcd_base::{debug, error, warn};
-use tokio::time::Instant;
 
-use super::{DISK_GRACE, FetchState, Worker};
+use super::Worker;
+use super::partitions::FetchState;
 use crate::broker::context::partitions::PartitionId;
 use crate::broker::replica_fetcher::Followed;
 use crate::broker::replica_fetcher::response::{FetchFailure, ResponseApplied};
 
+/// How long the next fetch waits for pending disk accesses before it is sent without their partitions.
+const DISK_GRACE: Duration = Duration::from_millis(2);
+
+/// A pending disk access of a partition.
+pub(super) type Job = BoxFuture<'static, FinishedJob>;
+
+pub(super) struct FinishedJob {
+    pub key: PartitionId,
+    /// The role in which the access began.
+    pub followed: Followed,
+    pub result: Result<(), FetchFailure>,
+}
+
 impl Worker {
-    pub(super) fn begin_job(&mut self, key: PartitionId, step: ResponseApplied) {
-        let Some(part) = self.parts.get_mut(&key) else { return };
-        part.state = FetchState::Busy;
+    /// Leaves a partition out of the fetches until `access` has ended.
+    pub(super) fn begin_job(&mut self, key: PartitionId, access: ResponseApplied) {
+        let Some(entry) = self.partitions.get_mut(&key) else { return };
+        entry.state = FetchState::Busy;
         self.moved.insert(key);
-        let followed = part.followed.clone();
-        self.jobs.push(Box::pin(async move { (key, followed, step.await) }));
+        let followed = entry.followed.clone();
+        self.jobs.push(Box::pin(async move { FinishedJob { key, followed, result: access.await } }));
     }
 
     /// Waits briefly for pending disk accesses: most take less time than a request. The session leaves out the partitions that are still
@@ -29,27 +46,34 @@ impl Worker {
         while !self.jobs.is_empty() {
             tokio::select! {
                 biased;
-                Some((key, followed, done)) = self.jobs.next() => self.finish(key, &followed, done),
+                Some(job) = self.jobs.next() => self.apply_result(job.key, &job.followed, job.result),
                 () = tokio::time::sleep_until(until) => break,
             }
         }
     }
 
     /// Applies the result of a response or of a disk access.
-    pub(super) fn finish(&mut self, key: PartitionId, followed: &Followed, done: Result<(), FetchFailure>) {
-        let Some(part) = self.parts.get_mut(&key) else { return };
-        if !part.followed.has_same_role(followed) {
+    pub(super) fn apply_result(
+        &mut self,
+        key: PartitionId,
+        followed: &Followed,
+        result: Result<(), FetchFailure>,
+    ) {
+        let Some(entry) = self.partitions.get_mut(&key) else { return };
+        if !entry.followed.has_same_role(followed) {
             return;
         }
+
         self.moved.insert(key);
-        match done {
+        match result {
             Ok(()) => {
-                part.state = FetchState::Ready;
-                if std::mem::take(&mut part.failures) > 0 {
+                entry.state = FetchState::Ready;
+                if entry.failures > 0 {
+                    entry.failures = 0;
                     self.inbox.failures.lock().forget_partition(key);
                 }
             }
-            Err(failure) => self.failure(key, &failure),
+            Err(failure) => self.handle_failure(key, &failure),
         }
     }
 
@@ -57,28 +81,31 @@ impl Worker {
     pub(super) fn finish_omitted_partitions(&mut self) {
         let failed = self.inbox.failures.lock().failed_partitions();
         for key in failed {
-            if let Some(part) = self.parts.get(&key)
-                && part.state == FetchState::Ready
+            if let Some(entry) = self.partitions.get(&key)
+                && entry.state == FetchState::Ready
                 && self.session.asked(key).is_some()
             {
-                self.finish(key, &part.followed.clone(), Ok(()));
+                self.apply_result(key, &entry.followed.clone(), Ok(()));
             }
         }
     }
 
-    fn failure(&mut self, key: PartitionId, failure: &FetchFailure) {
-        let Some(part) = self.parts.get_mut(&key) else { return };
-        let role = Some((part.followed.leader, part.followed.epoch));
-        let partition = part.followed.partition.upgrade().filter(|partition| partition.following() == role);
+    /// Records a failure, and pauses the partition, or stops it if no retry can help.
+    fn handle_failure(&mut self, key: PartitionId, failure: &FetchFailure) {
+        let Some(entry) = self.partitions.get_mut(&key) else { return };
+        let role = Some((entry.followed.leader, entry.followed.epoch));
+        let partition = entry.followed.partition.upgrade().filter(|partition| partition.following() == role);
         let Some(partition) = partition else {
             // The role has changed: reconciliation reports the new leader to its worker.
-            self.leave(key);
+            self.remove_partition(key);
             return;
         };
-        part.failures += 1;
-        let failures = part.failures;
-        let epoch = part.followed.epoch;
+
+        entry.failures += 1;
+        let failures = entry.failures;
+        let epoch = entry.followed.epoch;
         let name = partition.name();
+
         let is_final = matches!(failure, FetchFailure::CommittedDataMissing { .. });
         let repair = if is_final {
             "copy its directory to keep the records that the leader lacks, then restart this broker"
@@ -87,26 +114,19 @@ impl Worker {
         };
         let cause = format!("{name} of broker {} fails ({failure})", self.leader);
         self.inbox.failures.lock().partition_failed(key, cause, repair);
+
         if is_final {
             error!(partition = %name, leader = %self.leader, error = %failure, "replica is stopped");
-            part.state = FetchState::Stopped;
+            entry.state = FetchState::Stopped;
             self.shared.stopped.lock().insert(key);
             return;
         }
+
         if failures == 1 && !failure.is_expected() {
             warn!(partition = %name, leader = %self.leader, %epoch, error = %failure, "partition cannot be fetched: trying again");
         } else {
             debug!(partition = %name, leader = %self.leader, %epoch, failures, error = %failure, "partition cannot be fetched");
         }
-        self.rest(key, tokio::time::Instant::now() + self.pause_after(failures));
-    }
-
-    /// Does not fetch a partition before `until`.
-    pub(super) fn rest(&mut self, key: PartitionId, until: Instant) {
-        if let Some(part) = self.parts.get_mut(&key) {
-            part.state = FetchState::Pausing(until);
-        }
-        self.pausing.insert((until, key));
-        self.session.forget(key);
+        self.pause_partition(key, tokio::time::Instant::now() + self.backoff(failures));
     }
 }
