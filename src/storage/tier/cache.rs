@@ -26,8 +26,13 @@ const READER_PAUSES: Duration = Duration::from_mins(1);
 /// How long other entries are kept without a read, if nothing needs their memory. It is twice the default of `max.poll.interval.ms`.
 const UNUSED_MAX: Duration = Duration::from_mins(10);
 
-/// An object's name, and a position in it.
-pub(super) type Key = (String, u64);
+/// Where a download begins.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(super) struct Key {
+    /// The name of an object.
+    pub name: String,
+    pub position: u64,
+}
 
 /// Wakes the readers of a partition.
 pub(super) type Wake = Arc<dyn Fn() + Send + Sync>;
@@ -55,6 +60,7 @@ pub(super) struct Cache<V> {
 struct State<V> {
     entries: HashMap<Key, Entry<V>>,
     used_bytes: usize,
+    /// The task that frees unused entries runs.
     is_expiring: bool,
 }
 
@@ -64,15 +70,20 @@ struct Entry<V> {
     /// 0 while it waits for memory.
     size_bytes: usize,
     stage: Stage,
+    /// When it last entered its stage.
     since: Instant,
 }
 
 /// In the order of eviction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
+    /// Its reader has all that it needs, or the download has failed.
     Finished,
+    /// It is read ahead, and no reader has asked for it yet.
     Ahead,
+    /// A reader has got its value.
     InUse,
+    /// A reader has asked for it, and has not got the value yet.
     Awaited,
 }
 
@@ -82,6 +93,7 @@ impl<V> Entry<V> {
         self.since = Instant::now();
     }
 
+    /// Whether it may be evicted for a download with this `need`.
     fn gives_way_to(&self, need: Need) -> bool {
         let is_free = match (self.stage, need) {
             (Stage::Finished, _) | (Stage::Ahead, Need::Now) => true,
@@ -93,21 +105,23 @@ impl<V> Entry<V> {
     }
 
     fn has_expired(&self) -> bool {
-        self.value.is_some()
-            && self.since.elapsed() >= if self.stage == Stage::Finished { SHORT } else { UNUSED_MAX }
+        let lifetime = if self.stage == Stage::Finished { SHORT } else { UNUSED_MAX };
+        self.value.is_some() && self.since.elapsed() >= lifetime
     }
 }
 
 impl<V> State<V> {
     fn remove(&mut self, key: &Key) {
-        self.used_bytes -= self.entries.remove(key).map_or(0, |entry| entry.size_bytes);
+        if let Some(entry) = self.entries.remove(key) {
+            self.used_bytes -= entry.size_bytes;
+        }
     }
 
     /// Evicts entries until `bytes` more stay within `limit`, and counts them. An empty cache takes what a reader needs in any size.
     fn reserve(&mut self, bytes: usize, limit: usize, need: Need) -> bool {
         while self.used_bytes + bytes > limit && (self.used_bytes > 0 || need == Need::Ahead) {
-            let free = self.entries.iter().filter(|(_, entry)| entry.gives_way_to(need));
-            let Some((key, _)) = free.min_by_key(|(_, entry)| (entry.stage, entry.since)) else {
+            let evictable = self.entries.iter().filter(|(_, entry)| entry.gives_way_to(need));
+            let Some((key, _)) = evictable.min_by_key(|(_, entry)| (entry.stage, entry.since)) else {
                 return false;
             };
             self.remove(&key.clone());
@@ -120,7 +134,13 @@ impl<V> State<V> {
 impl<V: Clone + Send + 'static> Cache<V> {
     pub fn new(capacity_bytes: usize, runtime: Handle) -> Arc<Self> {
         let state = Mutex::new(State { entries: HashMap::new(), used_bytes: 0, is_expiring: false });
-        Arc::new(Self { capacity_bytes, runtime, state, queue: ().into(), has_room: Notify::new() })
+        Arc::new(Self {
+            capacity_bytes,
+            runtime,
+            state,
+            queue: tokio::sync::Mutex::new(()),
+            has_room: Notify::new(),
+        })
     }
 
     pub fn used_bytes(&self) -> usize {
@@ -145,15 +165,19 @@ impl<V: Clone + Send + 'static> Cache<V> {
             }
             return entry.value.clone().map_or(Poll::Pending, Poll::Ready);
         }
-        let mut has_room = || state.reserve(size_bytes, self.capacity_bytes / 2, need);
-        let (stage, reserved) = match need {
-            Need::Now => (Stage::Awaited, 0),
-            Need::Ahead if self.queue.try_lock().is_ok() && has_room() => (Stage::Ahead, size_bytes),
-            Need::Ahead => return Poll::Pending,
+
+        if need == Need::Ahead && !self.reserve_spare_memory(&mut state, size_bytes) {
+            return Poll::Pending;
+        }
+        let since = Instant::now();
+        let entry = match need {
+            Need::Now => Entry { value: None, size_bytes: 0, stage: Stage::Awaited, since },
+            Need::Ahead => Entry { value: None, size_bytes, stage: Stage::Ahead, since },
         };
-        let entry = Entry { value: None, size_bytes: reserved, stage, since: Instant::now() };
         state.entries.insert(key.clone(), entry);
-        if !std::mem::replace(&mut state.is_expiring, true) {
+
+        if !state.is_expiring {
+            state.is_expiring = true;
             task::spawn_on(&self.runtime, Arc::clone(self).expire());
         }
         drop(state);
@@ -178,27 +202,44 @@ impl<V: Clone + Send + 'static> Cache<V> {
         self.has_room.notify_one();
     }
 
+    /// Reserves memory for a read ahead: within half of the capacity, and only if no download that a reader needs waits for memory.
+    fn reserve_spare_memory(&self, state: &mut State<V>, size_bytes: usize) -> bool {
+        let is_queue_empty = self.queue.try_lock().is_ok();
+        is_queue_empty && state.reserve(size_bytes, self.capacity_bytes / 2, Need::Ahead)
+    }
+
     /// Returns false if the readers have stopped asking: a consumer that is gone must not hold up the others.
     async fn wait_for_memory(&self, key: &Key, size_bytes: usize) -> bool {
         let _first = self.queue.lock().await;
-        if self.state.lock().entries.get(key).is_none_or(|entry| entry.since.elapsed() >= READER_RETURNS) {
+        let is_abandoned =
+            self.state.lock().entries.get(key).is_none_or(|entry| entry.since.elapsed() >= READER_RETURNS);
+        if is_abandoned {
             self.state.lock().remove(key);
             return false;
         }
+
         while !self.state.lock().reserve(size_bytes, self.capacity_bytes, Need::Now) {
             // Entries also become free with time.
             let _ = timeout(SHORT / 4, self.has_room.notified()).await;
         }
-        self.state.lock().entries.get_mut(key).map(|entry| entry.size_bytes = size_bytes).is_some()
+
+        let mut state = self.state.lock();
+        let Some(entry) = state.entries.get_mut(key) else { return false };
+        entry.size_bytes = size_bytes;
+        true
     }
 
     fn complete(&self, key: &Key, value: TierResult<V>) {
         let state = &mut *self.state.lock();
         let Some(entry) = state.entries.get_mut(key) else { return };
-        if value.is_err() {
+
+        if value.is_ok() {
+            // The time that its reader has to come back begins now.
+            entry.since = Instant::now();
+        } else {
             state.used_bytes -= std::mem::take(&mut entry.size_bytes);
+            entry.enter(Stage::Finished);
         }
-        entry.enter(if value.is_ok() { entry.stage } else { Stage::Finished });
         entry.value = Some(value);
         self.has_room.notify_one();
     }
@@ -207,9 +248,11 @@ impl<V: Clone + Send + 'static> Cache<V> {
     async fn expire(self: Arc<Self>) {
         loop {
             tokio::time::sleep(SHORT / 4).await;
+
             let state = &mut *self.state.lock();
             let expired = state.entries.extract_if(|_, entry| entry.has_expired());
             state.used_bytes -= expired.map(|(_, entry)| entry.size_bytes).sum::<usize>();
+
             if state.entries.is_empty() {
                 state.entries = HashMap::new();
                 state.is_expiring = false;

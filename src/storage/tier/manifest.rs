@@ -69,13 +69,16 @@ impl Version {
 
     /// `None` if ketcd has not written this name.
     pub fn of_manifest(name: &str) -> Option<Self> {
-        Self::parse(name.rsplit_once('/')?.1)
+        let (_folder, version) = name.rsplit_once('/')?;
+        Self::parse(version)
     }
 
     /// `None` if ketcd has not written this name.
     pub(super) fn of_remote_segment(name: &str) -> Option<Self> {
         let stem = [".log", ".meta", ".base"].iter().find_map(|suffix| name.strip_suffix(suffix))?;
-        Self::parse(stem.rsplit_once('/')?.1.split_once('-')?.1)
+        let (_folder, file) = stem.rsplit_once('/')?;
+        let (_offset, version) = file.split_once('-')?;
+        Self::parse(version)
     }
 }
 
@@ -114,7 +117,8 @@ impl From<RemoteSegmentRow> for RemoteSegment {
 
 impl RemoteSegment {
     /// Stands for the remote segments of a list that is lost. It has no objects, and as little size and age as possible, so retention keeps it longest.
-    pub(super) fn unknown(Range { start, end }: Range<Offset>) -> Self {
+    pub(super) fn unknown(offsets: Range<Offset>) -> Self {
+        let Range { start, end } = offsets;
         Self { start, end, size_bytes: 1, largest_timestamp: Millis::MAX, ..Self::default() }
     }
 
@@ -155,7 +159,8 @@ impl RemoteSegment {
 
 /// The checksum of a batch that is the same in all replicas: compaction has not changed it, and it does not stand for lost offsets.
 pub(super) fn fingerprint(batch: &BatchHeader) -> Option<u32> {
-    (batch.record_count > batch.last_offset_delta && batch.delete_horizon_ms().is_none()).then_some(batch.crc)
+    let has_all_records = batch.record_count > batch.last_offset_delta;
+    if has_all_records && batch.delete_horizon_ms().is_none() { Some(batch.crc) } else { None }
 }
 
 /// The object that lists the older remote segments. The stored manifest leaves those out, so that a commit does not cost more with each one.
@@ -169,13 +174,14 @@ pub struct Base {
 }
 
 impl From<Base> for (Offset, String) {
-    fn from(Base { end, name }: Base) -> Self {
-        (end, name)
+    fn from(base: Base) -> Self {
+        (base.end, base.name)
     }
 }
 
 impl From<(Offset, String)> for Base {
-    fn from((end, name): (Offset, String)) -> Self {
+    fn from(row: (Offset, String)) -> Self {
+        let (end, name) = row;
         Self { end, name }
     }
 }
@@ -221,9 +227,9 @@ impl Manifest {
 
     /// The remote segments that have `offset` or later ones.
     pub fn remote_segments_from(&self, offset: Offset) -> &[RemoteSegment] {
-        self.remote_segments
-            .split_at(self.remote_segments.partition_point(|remote_segment| remote_segment.end <= offset))
-            .1
+        let first = self.remote_segments.partition_point(|remote_segment| remote_segment.end <= offset);
+        let (_, from_offset) = self.remote_segments.split_at(first);
+        from_offset
     }
 
     /// The offsets of a remote segment that are not deleted.
@@ -233,7 +239,10 @@ impl Manifest {
 
     /// The remote segments that the base does not list.
     pub(super) fn recent_remote_segments(&self) -> &[RemoteSegment] {
-        self.base.as_ref().map_or(&self.remote_segments, |base| self.remote_segments_from(base.end))
+        match &self.base {
+            Some(base) => self.remote_segments_from(base.end),
+            None => &self.remote_segments,
+        }
     }
 
     /// Whether a local `batch` that begins before the end is certainly not the one that was copied: it is newer than all of those, or differs

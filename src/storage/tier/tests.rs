@@ -6,7 +6,7 @@ use std::task::Poll;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
-use super::cache::{Cache, Need, Wake};
+use super::cache::{Cache, Key, Need, Wake};
 use super::plan::{self, Local, Planner};
 use super::{Manifest, RemoteSegment, Version};
 use crate::config::{StoreConfig, TopicConfig};
@@ -133,7 +133,7 @@ fn versions_are_ordered_as_numbers_and_foreign_names_have_none() {
 async fn more_readers_than_the_cache_holds_all_get_their_blocks_within_its_budget() {
     let cache = &Cache::new(25, Handle::current());
     let readers = (0..20).map(|number| async move {
-        let key = (String::new(), number);
+        let key = Key { name: String::new(), position: number };
         let woken = Arc::new(Notify::new());
         let notified = Arc::clone(&woken);
         let wake: Wake = Arc::new(move || notified.notify_one());

@@ -25,7 +25,7 @@ pub(super) struct Upload {
     name: String,
     /// The bytes after the full parts.
     rest: PutPayloadMut,
-    /// By their index.
+    /// The parts that the store has not confirmed, by their index.
     unsent: BTreeMap<usize, PutPayload>,
     part_count: usize,
     /// `None` until the first part is sent, and for an object of one part.
@@ -116,7 +116,7 @@ impl Upload {
         Ok(())
     }
 
-    /// If this fails too, a lifecycle rule of the bucket removes the parts.
+    /// Removes the parts that were sent. If this fails too, a lifecycle rule of the bucket removes them.
     pub async fn abort(self, store: &Store) {
         let Some(session) = self.session else { return };
         let aborted = store.call(&self.name, |connection, path| async move {
@@ -130,12 +130,7 @@ impl Upload {
 
     async fn send_rest(&mut self, store: &Store) -> TierResult {
         if self.part_count <= 1 {
-            store.check_writable()?;
-            let whole = self.unsent.get(&0).cloned().unwrap_or_default();
-            let put = store.call(&self.name, |connection, path| async move {
-                connection.objects.put(&path, whole).await
-            });
-            return put.await.map(drop);
+            return self.put_whole(store).await;
         }
 
         while !self.unsent.is_empty() {
@@ -144,12 +139,22 @@ impl Upload {
         self.complete(store).await
     }
 
+    /// Writes an object of at most one part with a single request.
+    async fn put_whole(&mut self, store: &Store) -> TierResult {
+        store.check_writable()?;
+        let whole = self.unsent.get(&0).cloned().unwrap_or_default();
+        let put = store
+            .call(&self.name, |connection, path| async move { connection.objects.put(&path, whole).await });
+        put.await.map(drop)
+    }
+
+    /// Sends the next few unsent parts.
     async fn send_parts(&mut self, store: &Store) -> TierResult {
         store.check_writable()?;
         let name = &self.name;
         let session = match &mut self.session {
             Some(session) => session,
-            none => none.insert(store.call(name, begin).await?),
+            none => none.insert(store.call(name, begin_session).await?),
         };
 
         match session {
@@ -165,7 +170,10 @@ impl Upload {
 
                 sent.extend(results.iter().flatten().cloned());
                 self.unsent.retain(|index, _| !sent.contains_key(index));
-                results.into_iter().try_for_each(|result| result.map(drop))
+                for result in results {
+                    result?;
+                }
+                Ok(())
             }
             Session::Folder(file) => {
                 let Some((_, part)) = self.unsent.pop_first() else { return Ok(()) };
@@ -176,7 +184,7 @@ impl Upload {
 
     async fn complete(&mut self, store: &Store) -> TierResult {
         let Some(session) = &mut self.session else { return Ok(()) };
-        // No other upload has this name.
+        // No other upload has this name, so an object with it shows that the earlier completion has succeeded.
         if self.state == State::Completing && store.size_of(&self.name).await?.is_some() {
             return Ok(());
         }
@@ -216,7 +224,7 @@ impl Upload {
     }
 }
 
-async fn begin(connection: Arc<Connection>, path: Path) -> object_store::Result<Session> {
+async fn begin_session(connection: Arc<Connection>, path: Path) -> object_store::Result<Session> {
     Ok(match connection.parts() {
         Ok(parts) => Session::Bucket { id: parts.create_multipart(&path).await?, sent: BTreeMap::new() },
         Err(_) => Session::Folder(connection.objects.put_multipart(&path).await?),
@@ -225,10 +233,12 @@ async fn begin(connection: Arc<Connection>, path: Path) -> object_store::Result<
 
 /// Whether the store has forgotten the upload, or would refuse the same request again.
 fn rejects_upload(cause: &str) -> bool {
-    let is_of_transfer = ["RequestTimeout", "IncompleteBody", "ExpiredToken", "BadDigest", "Mismatch"]
-        .iter()
-        .any(|code| cause.contains(code));
-    let is_rejected = ["400", "404", "409", "501"].iter().any(|status| cause.starts_with(status))
-        || cause.contains("InvalidPart");
-    is_rejected && !is_of_transfer
+    const TRANSFER_ERRORS: [&str; 5] =
+        ["RequestTimeout", "IncompleteBody", "ExpiredToken", "BadDigest", "Mismatch"];
+    const REJECTING_STATUSES: [&str; 4] = ["400", "404", "409", "501"];
+
+    let is_transfer_error = TRANSFER_ERRORS.iter().any(|code| cause.contains(code));
+    let is_rejected =
+        REJECTING_STATUSES.iter().any(|status| cause.starts_with(status)) || cause.contains("InvalidPart");
+    is_rejected && !is_transfer_error
 }

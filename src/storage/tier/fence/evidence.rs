@@ -52,7 +52,10 @@ impl Fence {
             copied.remote_segments.push(unlisted);
         }
         let retained_from = Planner { manifest: &copied, ..planner }.retained_from();
-        if retained_from < copied.end { Err(TierError::Gap(local_start)) } else { Ok(()) }
+        if retained_from < copied.end {
+            return Err(TierError::Gap(local_start));
+        }
+        Ok(())
     }
 
     /// Stands for the remote segments in a `gap`, which a lost manifest may have listed, with the age of the last one.
@@ -159,11 +162,15 @@ impl Fence {
 
     /// The remote segments that the last listing has not shown whole, each with the object that it lacked.
     pub fn missing(&self) -> impl Iterator<Item = (&RemoteSegment, &String)> {
-        let missing =
-            self.wanted.remote_segments.iter().filter_map(|remote_segment| {
-                Some((remote_segment, self.missing.get(&remote_segment.version)?))
-            });
-        missing.take(self.missing.len())
+        self.wanted
+            .remote_segments
+            .iter()
+            .filter_map(|remote_segment| {
+                let name = self.missing.get(&remote_segment.version)?;
+                Some((remote_segment, name))
+            })
+            // This ends the search after the last one, and immediately if none is missing.
+            .take(self.missing.len())
     }
 
     /// Updates [`Fence::missing`], and returns the listing.
@@ -173,7 +180,8 @@ impl Fence {
         bucket.check().await?;
 
         let missing = |remote_segment: &RemoteSegment| {
-            Some((remote_segment.version, remote_segment.missing_object(&self.prefix, &listed)?))
+            let name = remote_segment.missing_object(&self.prefix, &listed)?;
+            Some((remote_segment.version, name))
         };
         self.missing = self.wanted.remote_segments.iter().filter_map(missing).collect();
         Ok(listed)
@@ -198,22 +206,28 @@ impl Fence {
         Ok(())
     }
 
-    fn discard_orphans(&mut self, listed: Sizes) {
+    /// The versions of the bases and remote segments that a manifest or an upload needs.
+    fn needed_versions(&self) -> BTreeSet<Version> {
         let bases = self.base_of(&self.wanted).into_iter().chain(self.earlier_base.clone());
         let mut needed: BTreeSet<Version> =
             bases.filter_map(|name| Version::of_remote_segment(&name)).collect();
         needed.extend(self.wanted.remote_segments.iter().map(|remote_segment| remote_segment.version));
         needed.extend(self.uploading);
+        needed
+    }
 
+    fn discard_orphans(&mut self, listed: Sizes) {
+        let needed = self.needed_versions();
         for name in listed.into_keys() {
             if let Some(version) = Version::of_remote_segment(&name)
                 && !needed.contains(&version)
-                && Some(version) > self.wanted.keeps_unlisted_before
+                && self.wanted.keeps_unlisted_before.is_none_or(|kept| version > kept)
                 && (self.may_delete(version) || mutated(Mutation::R3LaterTerm))
             {
                 self.garbage.push(name);
             }
         }
+
         self.garbage.sort_unstable();
         self.garbage.dedup();
     }

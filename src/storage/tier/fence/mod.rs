@@ -30,7 +30,7 @@ use crate::types::mutation::{Mutation, mutated};
 /// The last claims stay. The listing of a folder is not atomic: it can miss both an object that is deleted meanwhile and its successor.
 const CLAIMS_KEPT: usize = 8;
 
-/// The simulation has lower ones.
+/// How much a manifest lists itself, and how many manifests stay. The simulation has lower limits.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
     /// With more remote segments after its base, a manifest gets a new one: see [`Manifest::base`].
@@ -50,7 +50,7 @@ impl Default for Limits {
 pub struct Fence {
     prefix: String,
     limits: Limits,
-    /// The last one that was used.
+    /// The last version that was used.
     version: Version,
     /// `None` until the first commit.
     confirmed: Option<Arc<Manifest>>,
@@ -82,11 +82,8 @@ impl Fence {
     /// A fence for a restore. The leaders of the restored cluster have higher terms, because they begin a generation.
     pub(super) async fn after_last_leader(bucket: &impl Bucket, prefix: &str) -> TierResult<Self> {
         let last = manifests(bucket, prefix).await?.pop_last().unwrap_or_default().term;
-        Ok(Self::new(
-            prefix.to_owned(),
-            Term { count: last.count.saturating_add(1), ..last },
-            Limits::default(),
-        ))
+        let term = Term { count: last.count.saturating_add(1), ..last };
+        Ok(Self::new(prefix.to_owned(), term, Limits::default()))
     }
 
     pub fn prefix(&self) -> &str {
@@ -95,7 +92,11 @@ impl Fence {
 
     /// The manifest that every later leader will continue.
     pub fn confirmed(&self) -> Option<&Arc<Manifest>> {
-        self.confirmed.as_ref().map(|it| if mutated(Mutation::R2Unconfirmed) { &self.wanted } else { it })
+        let confirmed = self.confirmed.as_ref()?;
+        if mutated(Mutation::R2Unconfirmed) {
+            return Some(&self.wanted);
+        }
+        Some(confirmed)
     }
 
     /// The manifest with the changes since the last commit.
@@ -109,7 +110,10 @@ impl Fence {
 
     /// Fails once a commit has found a later leader. This one would only leave garbage from then on.
     pub fn check_not_replaced(&self) -> TierResult {
-        self.later.map_or(Ok(()), |later| Err(TierError::Fenced(manifest_name(&self.prefix, later))))
+        match self.later {
+            Some(later) => Err(TierError::Fenced(manifest_name(&self.prefix, later))),
+            None => Ok(()),
+        }
     }
 
     /// A version for the name of a new object.
@@ -149,8 +153,9 @@ impl Fence {
 
     /// The version of a new remote segment. Its objects are no orphans until [`Fence::add`] or [`Fence::abandon_upload`].
     pub const fn begin_upload(&mut self) -> Version {
-        self.uploading = Some(self.next_version());
-        self.version
+        let version = self.next_version();
+        self.uploading = Some(version);
+        version
     }
 
     pub const fn abandon_upload(&mut self) {
@@ -210,6 +215,7 @@ impl Fence {
         if start <= self.wanted.start {
             return;
         }
+
         let manifest = Arc::make_mut(&mut self.wanted);
         manifest.start = start;
         manifest.end = manifest.end.max(start);
@@ -219,9 +225,8 @@ impl Fence {
             self.garbage.push(format!("{}/{expired}", self.prefix));
             self.garbage.extend(self.earlier_base.take());
         }
-        for remote_segment in
-            manifest.remote_segments.extract_if(.., |remote_segment| remote_segment.end <= start)
-        {
+        let deleted = manifest.remote_segments.extract_if(.., |remote_segment| remote_segment.end <= start);
+        for remote_segment in deleted {
             self.garbage
                 .extend([remote_segment.log_name(&self.prefix), remote_segment.meta_name(&self.prefix)]);
         }
@@ -242,6 +247,7 @@ impl Fence {
         if self.is_committed() {
             return Ok(());
         }
+
         self.check_not_replaced()?;
         // Nothing is written into a wrong bucket.
         bucket.check().await?;
@@ -291,7 +297,11 @@ impl Fence {
         let whole = Manifest { base: None, ..Manifest::clone(&self.wanted) };
         let name = format!("pieces/{:020}-{}.base", whole.end.get(), self.next_version());
         let written = bucket.put(&format!("{}/{name}", self.prefix), whole.encode().into()).await;
-        written.inspect_err(|_| self.request_listing())?;
+        if let Err(error) = written {
+            // The store may have the object although the call has failed.
+            self.request_listing();
+            return Err(error);
+        }
 
         self.retire_base();
         Arc::make_mut(&mut self.wanted).base = Some(Base { end: whole.end, name });
@@ -312,7 +322,10 @@ impl Fence {
 
     /// Deletes the objects that no leader needs any more (rule R3).
     pub async fn delete_garbage(&mut self, bucket: &impl Bucket) -> TierResult {
-        if self.garbage.is_empty() || !(self.is_committed() || mutated(Mutation::R3Unconfirmed)) {
+        if self.garbage.is_empty() {
+            return Ok(());
+        }
+        if !self.is_committed() && !mutated(Mutation::R3Unconfirmed) {
             return Ok(());
         }
 

@@ -129,7 +129,7 @@ impl TierLeader {
         });
         let found = search.await.ok().flatten();
         self.storage.blocks.finish(&key);
-        found.ok_or(TierError::Damaged(key.0))
+        found.ok_or(TierError::Damaged(key.name))
     }
 }
 

@@ -69,7 +69,7 @@ impl TierLeader {
 
         let block = meta.blocks_from(offset).first().copied();
         let block = block.ok_or_else(|| TierError::Damaged(remote_segment.meta_name(&self.prefix)))?;
-        let key = (remote_segment.log_name(&self.prefix), block.position);
+        let key = Key { name: remote_segment.log_name(&self.prefix), position: block.position };
         let batches = ready!(self.block(key.clone(), block, Need::Now))
             .map_err(|error| self.unreadable(offset, remote_segment, error))?;
 
@@ -110,11 +110,8 @@ impl TierLeader {
         {
             if let Poll::Ready(Ok(meta)) = self.meta(remote_segment, Need::Ahead) {
                 for block in meta.blocks_from(from).iter().take(left) {
-                    let _ = self.block(
-                        (remote_segment.log_name(&self.prefix), block.position),
-                        *block,
-                        Need::Ahead,
-                    );
+                    let key = Key { name: remote_segment.log_name(&self.prefix), position: block.position };
+                    let _ = self.block(key, *block, Need::Ahead);
                     left -= 1;
                 }
             } else {
@@ -132,7 +129,8 @@ impl TierLeader {
         need: Need,
     ) -> Poll<TierResult<Arc<RemoteSegmentMeta>>> {
         let name = remote_segment.meta_name(&self.prefix);
-        self.storage.metas.get((name.clone(), 0), remote_segment.meta_bytes, need, &self.wake, || {
+        let key = Key { name: name.clone(), position: 0 };
+        self.storage.metas.get(key, remote_segment.meta_bytes, need, &self.wake, || {
             let storage = Arc::clone(&self.storage);
             Box::pin(async move {
                 transfer(&storage, RemoteSegmentMeta::download(&storage.store, &name)).await.map(Arc::new)
@@ -141,7 +139,7 @@ impl TierLeader {
     }
 
     fn block(&self, key: Key, block: Block, need: Need) -> Poll<TierResult<Bytes>> {
-        let name = key.0.clone();
+        let name = key.name.clone();
         self.storage.blocks.get(key, block.size_bytes, need, &self.wake, || {
             Box::pin(download(Arc::clone(&self.storage), name, block))
         })

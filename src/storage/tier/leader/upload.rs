@@ -24,7 +24,11 @@ impl TierLeader {
     pub(super) async fn continue_upload(&self, writer: &mut RemoteSegmentWriter) -> TierResult {
         let store = &self.storage.store;
         writer.upload.flush(store).await?;
-        while writer.remote_segment.end < writer.offsets.end && self.read_block(writer).await? {
+        while writer.remote_segment.end < writer.offsets.end {
+            let has_added = self.add_next_block(writer).await?;
+            if !has_added {
+                break;
+            }
             writer.upload.flush(store).await?;
         }
         let remote_segment = writer.finish(store).await?;
@@ -39,8 +43,8 @@ impl TierLeader {
         writer.upload.abort(&self.storage.store).await;
     }
 
-    /// Returns false if compaction has removed the last offsets before the topic was tiered.
-    async fn read_block(&self, writer: &mut RemoteSegmentWriter) -> TierResult<bool> {
+    /// Reads the next block from the log into `writer`. Returns false if compaction has removed the last offsets before the topic was tiered.
+    async fn add_next_block(&self, writer: &mut RemoteSegmentWriter) -> TierResult<bool> {
         let options = ReadOptions {
             max_bytes: BLOCK_BYTES,
             min_one_batch: true,
