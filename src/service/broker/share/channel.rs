@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
 
 use super::ShareGroups;
+use crate::broker::context::partitions::PartitionId;
 use crate::broker::peers::ReplicatedWrite;
 use crate::client::Request as _;
 use crate::coordinator::group::command::Name;
@@ -29,16 +30,35 @@ pub(super) struct Channel {
     pub is_for_retries: bool,
 }
 
-/// A channel, an API key and a group.
-type QueueId = (Channel, i16, Name);
+/// What the partitions of one request have in common.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct QueueId {
+    channel: Channel,
+    api_key: i16,
+    group: Name,
+}
 
-type Queue<Q> = Vec<(TopicId, Q, oneshot::Sender<<Q as PartitionRequest>::Response>)>;
+/// The request for one partition, and who waits for its response.
+struct Queued<Q: PartitionRequest> {
+    topic: TopicId,
+    request: Q,
+    sender: oneshot::Sender<Q::Response>,
+}
+
+impl<Q: PartitionRequest> Queued<Q> {
+    fn partition(&self) -> PartitionId {
+        (self.topic, self.request.index())
+    }
+}
+
+type Queue<Q> = Vec<Queued<Q>>;
 
 #[derive(Default)]
 pub(super) struct Channels {
     /// The [`Queue`] of each API key. A queue exists as long as its task runs.
     queues: Mutex<BTreeMap<QueueId, Box<dyn Any + Send>>>,
-    requests: Mutex<BTreeMap<Channel, Arc<Semaphore>>>,
+    /// Each channel has [`REQUESTS_MAX`] permits.
+    permits: Mutex<BTreeMap<Channel, Arc<Semaphore>>>,
 }
 
 impl Channels {
@@ -46,17 +66,24 @@ impl Channels {
     fn take<Q: PartitionRequest>(&self, id: &QueueId) -> Option<Queue<Q>> {
         let mut queues = self.queues.lock();
         let queue = queues.get_mut(id)?.downcast_mut::<Queue<Q>>()?;
-        queue.retain(|(.., response)| !response.is_closed());
+        queue.retain(|queued| !queued.sender.is_closed());
+
         // A request can name a partition only once.
         let mut named = BTreeSet::new();
-        let is_new = |(topic, request, _): &mut (TopicId, Q, _)| named.insert((*topic, request.index()));
+        let is_new = |queued: &mut Queued<Q>| named.insert(queued.partition());
         let mut taken: Queue<Q> = queue.extract_if(.., is_new).take(BATCH_MAX).collect();
         if taken.is_empty() {
             queues.remove(id);
             return None;
         }
-        taken.sort_by_key(|(topic, request, _)| (*topic, request.index()));
+
+        taken.sort_by_key(Queued::partition);
         Some(taken)
+    }
+
+    fn permits_of(&self, channel: Channel) -> Arc<Semaphore> {
+        let mut permits = self.permits.lock();
+        Arc::clone(permits.entry(channel).or_insert_with(|| Arc::new(Semaphore::new(REQUESTS_MAX))))
     }
 }
 
@@ -68,40 +95,43 @@ impl ShareGroups {
         key: &ShareKey,
         request: Q,
     ) -> Option<Q::Response> {
-        let id = (channel, Q::Request::KEY, key.group.clone());
+        let id = QueueId { channel, api_key: Q::Request::KEY, group: key.group.clone() };
         let (sender, response) = oneshot::channel();
-        let share_groups = self.me.upgrade()?;
-        let start = |id: &QueueId| -> Box<dyn Any + Send> {
-            task::spawn_on(&self.runtime, share_groups.send_queue::<Q>(id.clone()));
-            Box::new(Queue::<Q>::new())
-        };
-        let queues = &self.channels.queues;
-        queues
-            .lock()
-            .entry(id)
-            .or_insert_with_key(start)
-            .downcast_mut::<Queue<Q>>()?
-            .push((key.topic, request, sender));
+        self.enqueue(id, Queued { topic: key.topic, request, sender })?;
         response.await.ok()
     }
 
+    /// Adds a request to its queue, and starts the task of a new queue. Returns `None` if the broker is gone.
+    fn enqueue<Q: PartitionRequest>(&self, id: QueueId, queued: Queued<Q>) -> Option<()> {
+        let share_groups = self.me.upgrade()?;
+        let mut queues = self.channels.queues.lock();
+        let queue = queues.entry(id).or_insert_with_key(|id| {
+            task::spawn_on(&self.runtime, share_groups.send_queue::<Q>(id.clone()));
+            Box::new(Queue::<Q>::new())
+        });
+        queue.downcast_mut::<Queue<Q>>()?.push(queued);
+        Some(())
+    }
+
+    /// Sends the requests of a queue, one batch at a time, until it is empty.
     async fn send_queue<Q: PartitionRequest>(self: Arc<Self>, id: QueueId) {
-        let (channel, _, group) = &id;
-        let channels = &self.channels;
-        let new = || Arc::new(Semaphore::new(REQUESTS_MAX));
-        let requests = Arc::clone(channels.requests.lock().entry(*channel).or_insert_with(new));
+        let permits = self.channels.permits_of(id.channel);
         let timeout = self.cx.broker_config().groups.share.write_timeout;
-        while let Ok(_under_way) = requests.acquire().await
-            && let Some(taken) = channels.take::<Q>(&id)
+
+        while let Ok(_under_way) = permits.acquire().await
+            && let Some(taken) = self.channels.take::<Q>(&id)
         {
             let (partitions, senders): (Vec<_>, Vec<_>) =
-                taken.into_iter().map(|(topic, request, sender)| ((topic, request), sender)).unzip();
+                taken.into_iter().map(|queued| ((queued.topic, queued.request), queued.sender)).unzip();
             let request =
-                ReplicatedWrite { request: Q::request(group.clone(), by_topic(partitions)), timeout };
-            if let Ok(response) = self.peers.ask_leader(channel.to, &request).await {
+                ReplicatedWrite { request: Q::request(id.group.clone(), by_topic(partitions)), timeout };
+
+            if let Ok(response) = self.peers.ask_leader(id.channel.to, &request).await {
                 let responses = Q::responses(response).into_iter().flat_map(|(_, responses)| responses);
-                // The task that asked may have ended.
-                senders.into_iter().zip(responses).for_each(|(sender, response)| drop(sender.send(response)));
+                for (sender, response) in senders.into_iter().zip(responses) {
+                    // The task that asked may have ended.
+                    drop(sender.send(response));
+                }
             }
         }
     }

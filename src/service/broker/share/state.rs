@@ -81,11 +81,13 @@ impl ShareGroups {
         let deadline = tokio::time::Instant::now() + RESPONSE_TIMEOUT;
         let mut pause = PAUSE;
         loop {
-            let response = self.ask_once(key, request.clone(), pause > PAUSE).await;
+            let is_retry = pause > PAUSE;
+            let response = self.ask_once(key, request.clone(), is_retry).await;
             let is_over = tokio::time::Instant::now() >= deadline || self.cx.stopping.is_cancelled();
             if is_over || !is_retriable(Q::error(&response)) {
                 return response;
             }
+
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(PAUSE_MAX);
         }
@@ -114,6 +116,7 @@ impl ShareGroups {
     pub async fn stored_progress(&self, key: &ShareKey) -> Result<Progress, ErrorCode> {
         let summary = self.ask_with_retries(key, SummarizeState { index: key.index, leader_epoch: 0 }).await;
         let leader_epoch = checked::<SummarizeState>(summary)?.leader_epoch;
+
         let read = ReadState { index: key.index, leader_epoch, ..ReadState::default() };
         let state = checked::<ReadState>(self.ask_with_retries(key, read).await)?;
         Ok(Progress::of(state.start_offset, &state.batches))
@@ -129,7 +132,9 @@ impl ShareGroups {
             ShareKey { group: group.clone(), topic: partition.topic_id(), index: partition.name().partition };
         match self.stored_progress(&key).await {
             Ok(progress) => Some(progress.end()),
-            Err(error) => (error == ErrorCode::InvalidRequest).then_some(0),
+            // The group has no state in the partition.
+            Err(ErrorCode::InvalidRequest) => Some(0),
+            Err(_) => None,
         }
     }
 
@@ -143,10 +148,12 @@ impl ShareGroups {
                     requests.push((topic, InitializeState { index, state_epoch, start_offset }));
                 }
                 let outcomes = self.ask_share_coordinators(group, &requests).await;
+
                 // A load notes the leader epoch in which the offset was chosen, and ends what the leader did with the old state.
-                let moved = requests.iter().filter(|(_, it)| it.start_offset != NO_START);
-                let key = |topic, index| ShareKey { group: group.clone(), topic, index };
-                self.load_at_leaders(moved.map(|(topic, it)| key(*topic, it.index)).collect()).await;
+                let moved = requests.iter().filter(|(_, request)| request.start_offset != NO_START).map(
+                    |(topic, request)| ShareKey { group: group.clone(), topic: *topic, index: request.index },
+                );
+                self.load_at_leaders(moved.collect()).await;
                 outcomes
             }
             StateChange::Delete(partitions) => {
@@ -157,7 +164,11 @@ impl ShareGroups {
                 self.ask_share_coordinators(group, &requests).await
             }
         };
-        outcomes.iter().find(|outcome| !outcome.error.is_none()).map_or(Ok(()), |failed| Err(failed.error))
+
+        match outcomes.iter().find(|outcome| !outcome.error.is_none()) {
+            Some(failed) => Err(failed.error),
+            None => Ok(()),
+        }
     }
 }
 
@@ -169,15 +180,15 @@ pub(super) const fn is_retriable(error: ErrorCode) -> bool {
 
 /// The response, or its error.
 pub(super) fn checked<Q: PartitionRequest>(response: Q::Response) -> Result<Q::Response, ErrorCode> {
-    if Q::error(&response).is_none() { Ok(response) } else { Err(Q::error(&response)) }
+    let error = Q::error(&response);
+    if error.is_none() { Ok(response) } else { Err(error) }
 }
 
 /// Runs the task of a share group. Whatever fails, the client that waits for it may try again.
-pub(in crate::broker) async fn change(
-    share_groups: Weak<ShareGroups>,
-    (group, change): (Name, StateChange),
-) -> Command {
+pub(in crate::broker) async fn change(share_groups: Weak<ShareGroups>, task: (Name, StateChange)) -> Command {
+    let (group, change) = task;
     let Some(share_groups) = share_groups.upgrade() else { return std::future::pending().await };
+
     let done = share_groups.change_states(&group, change).await.map_err(|error| {
         warn!(%group, cause = error.message(), "the state of a share group was not changed");
         ErrorCode::CoordinatorNotAvailable
