@@ -98,7 +98,8 @@ fn each_pod_has_its_own_broker_id_and_keeps_data_on_its_claim() {
 #[test]
 fn container_declares_all_ports_of_its_broker() {
     for name in OVERLAYS {
-        let (Some(brokers), Some(objects)) = (brokers(name), overlay(name)) else { return };
+        let Some(brokers) = brokers(name) else { return };
+        let Some(objects) = overlay(name) else { return };
         let container = &named(&objects, "StatefulSet", "ketcd")["spec"]["template"]["spec"]["containers"][0];
         let declared: BTreeSet<u64> =
             entries(&container["ports"]).iter().filter_map(|port| port["containerPort"].as_u64()).collect();
@@ -113,9 +114,8 @@ fn container_declares_all_ports_of_its_broker() {
 
 #[test]
 fn node_port_selects_the_broker_that_advertises_it() {
-    let (Some(brokers), Some(objects)) = (brokers("external-nodeport"), overlay("external-nodeport")) else {
-        return;
-    };
+    let Some(brokers) = brokers("external-nodeport") else { return };
+    let Some(objects) = overlay("external-nodeport") else { return };
     for (ordinal, broker) in brokers.iter().enumerate() {
         let outside = &broker.advertised_listeners[1];
         assert_eq!(outside.host, format!("192.168.0.{ordinal}"), "the node of the pod");
@@ -126,10 +126,8 @@ fn node_port_selects_the_broker_that_advertises_it() {
 
 #[test]
 fn load_balancer_has_the_host_name_that_its_broker_advertises() {
-    let (Some(brokers), Some(objects)) = (brokers("external-loadbalancer"), overlay("external-loadbalancer"))
-    else {
-        return;
-    };
+    let Some(brokers) = brokers("external-loadbalancer") else { return };
+    let Some(objects) = overlay("external-loadbalancer") else { return };
     for (ordinal, broker) in brokers.iter().enumerate() {
         let outside = &broker.advertised_listeners[1];
         let service = named(&objects, "Service", &format!("ketcd-external-{ordinal}"));
@@ -171,7 +169,8 @@ fn configuration_change_restarts_pods() {
 
 #[test]
 fn example_of_resources_is_mounted_where_brokers_read_it_and_has_no_errors() {
-    let (Some(brokers), Some(objects)) = (brokers("resources"), overlay("resources")) else { return };
+    let Some(brokers) = brokers("resources") else { return };
+    let Some(objects) = overlay("resources") else { return };
     let container = &named(&objects, "StatefulSet", "ketcd")["spec"]["template"]["spec"]["containers"][0];
     let folder = brokers[0].resources_path.as_deref().unwrap();
     assert!(
@@ -188,7 +187,8 @@ fn example_of_resources_is_mounted_where_brokers_read_it_and_has_no_errors() {
 
 #[test]
 fn credentials_of_the_store_are_mounted_where_brokers_read_them() {
-    let (Some(brokers), Some(objects)) = (brokers("tiered"), overlay("tiered")) else { return };
+    let Some(brokers) = brokers("tiered") else { return };
+    let Some(objects) = overlay("tiered") else { return };
     let container = &named(&objects, "StatefulSet", "ketcd")["spec"]["template"]["spec"]["containers"][0];
     let store = &brokers[0].store;
     let folder = store.credentials_file.as_deref().unwrap().parent().unwrap().to_str().unwrap();

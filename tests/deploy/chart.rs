@@ -72,7 +72,8 @@ fn comparable(mut objects: Vec<Value>) -> Vec<Value> {
 #[test]
 fn chart_and_overlays_generate_same_objects() {
     for name in OVERLAYS {
-        let (Some(objects), Some(from_chart)) = (overlay(name), chart(&example(name))) else { return };
+        let Some(objects) = overlay(name) else { return };
+        let Some(from_chart) = chart(&example(name)) else { return };
         let ours = comparable(objects);
         let charts = comparable(from_chart.unwrap());
         let names = |objects: &[Value]| -> Vec<String> {

@@ -35,7 +35,8 @@ fn overlay_of_user_sets_image_and_configuration() {
 
 #[test]
 fn keep_data_leaves_out_what_deleting_the_overlay_must_not_delete() {
-    let (Some(own), Some(backup)) = (own(), overlay("backup-keep-data")) else { return };
+    let Some(own) = own() else { return };
+    let Some(backup) = overlay("backup-keep-data") else { return };
     assert!(of_kind(&own, "Namespace").is_empty() && of_kind(&backup, "PersistentVolumeClaim").is_empty());
 }
 

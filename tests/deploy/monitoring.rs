@@ -109,7 +109,8 @@ fn test_alerts(objects: &[Value], tests: &str) {
 
 #[test]
 fn promtool_accepts_the_queries_of_the_dashboard() {
-    let (Some(promtool), Some(objects)) = (program("promtool"), overlay("monitoring")) else { return };
+    let Some(promtool) = program("promtool") else { return };
+    let Some(objects) = overlay("monitoring") else { return };
     let folder = harness::directory();
     let file = folder.path().join("rules.json");
     let rules = queries(&objects).into_iter().enumerate().map(|(number, query)| {

@@ -114,7 +114,8 @@ fn all_pods_and_objects_get_placement_labels_and_annotations() {
 fn configuration_change_only_changes_the_template_of_the_pods() {
     let objects =
         |hours: u32| Some(with_values(&format!("config: {{log.retention.hours: {hours}}}"))?.unwrap());
-    let (Some(mut before), Some(after)) = (objects(1), objects(2)) else { return };
+    let Some(mut before) = objects(1) else { return };
+    let Some(after) = objects(2) else { return };
     assert_eq!(variable(&after, "KETCD_LOG_RETENTION_HOURS"), "2");
     let is_brokers =
         |object: &Value| object["kind"] == "StatefulSet" && object["metadata"]["name"] == "ketcd";

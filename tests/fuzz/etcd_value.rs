@@ -9,7 +9,9 @@ pub fn run(data: &[u8]) {
     let keys = Keys::of_cluster("fuzz");
     let mut lines = data.split(|byte| *byte == b'\n');
     let mut events = Vec::new();
-    while let (Some(key), Some(value)) = (lines.next(), lines.next()) {
+    while let Some(key) = lines.next()
+        && let Some(value) = lines.next()
+    {
         let mod_revision = i64::try_from(events.len()).unwrap() + 1;
         let key = [keys.prefix().as_bytes(), key].concat();
         let change = if value.is_empty() {

@@ -464,7 +464,8 @@ fn check_group(config: &Config, dynamic: &Dynamic<'_>, diff: Diff<'_>) -> Result
             let key = BROKER_KEYS.get(&format!("group.{}", name.replacen('.', which, 1)));
             key.map(|key| (key.name, config.settings().integer(key.name)))
         };
-        let (Some((least, min)), Some((most, max))) = (bound(".min."), bound(".max.")) else { continue };
+        let Some((least, min)) = bound(".min.") else { continue };
+        let Some((most, max)) = bound(".max.") else { continue };
         let wanted = number(name);
         if wanted < min {
             return Err(AlterError::contradiction(least, min, name, wanted));

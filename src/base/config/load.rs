@@ -216,7 +216,10 @@ impl Config {
 
     /// Returns the advertised listeners with the current contents of the files in `advertised.listeners`. Reads files.
     pub fn advertised_now(&self) -> Result<Vec<AdvertisedListener>, ConfigErrors> {
-        let (Some(entry), Some(key)) = (&self.advertised_files, BROKER_KEYS.get(advertised::KEY)) else {
+        let Some(entry) = &self.advertised_files else {
+            return Ok(self.broker().advertised_listeners.clone());
+        };
+        let Some(key) = BROKER_KEYS.get(advertised::KEY) else {
             return Ok(self.broker().advertised_listeners.clone());
         };
         let LoadOptions { env, read, .. } = &self.options;

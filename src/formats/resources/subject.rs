@@ -13,7 +13,8 @@ pub fn user(name: &str) -> String {
 }
 
 /// `rule for User:alice, allow Read on topic orders`
-pub fn rule((resource, entry): &Acl) -> String {
+pub fn rule(acl: &Acl) -> String {
+    let (resource, entry) = acl;
     let prefix = if resource.pattern == PatternType::Prefixed { " with prefix" } else { "" };
     let host = if entry.host == ANY { String::new() } else { format!(" from {}", entry.host) };
     let permission = entry.permission.word();

@@ -120,7 +120,8 @@ async fn delete(
     Ok(context.broker.auth.delete_acls(&filter, &context.who()).await?)
 }
 
-fn matching((resource, entry): &Acl) -> DeleteAclsMatchingAcl {
+fn matching(acl: &Acl) -> DeleteAclsMatchingAcl {
+    let (resource, entry) = acl;
     DeleteAclsMatchingAcl::default()
         .with_resource_type(resource.kind.code())
         .with_resource_name(text(&resource.name))

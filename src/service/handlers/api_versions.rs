@@ -62,7 +62,8 @@ fn describe(context: &RequestContext) -> ApiVersionsResponse {
     }
 }
 
-fn levels(feature: &Feature, Levels(min, max): Levels) -> FeatureLevels {
+fn levels(feature: &Feature, range: Levels) -> FeatureLevels {
+    let Levels(min, max) = range;
     FeatureLevels { name: feature.name.into(), min, max }
 }
 

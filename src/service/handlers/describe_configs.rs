@@ -47,7 +47,8 @@ impl AsyncApi for DescribeConfigsRequest {
                 let rows = rows(&context, &access, resource, &reports)?;
                 let wanted = rows.into_iter().filter(|row| is_asked(resource, row.name));
                 let mut entries: Vec<_> = wanted.map(|row| entry(row, synonyms, documentation)).collect();
-                entries.extend(without_keys(&context, &access, resource).await?.into_iter().map(read_only));
+                let reported = without_keys(&context, &access, resource).await?;
+                entries.extend(reported.into_iter().map(|(name, value)| read_only(name, value)));
                 Ok::<_, ApiError>(entries)
             };
             let result = DescribeConfigsResult::default()
@@ -75,7 +76,7 @@ fn report_for_broker(
 
     access.cluster(Operation::ClusterAction).ok()?;
     let report = reports::with_argument(&context.broker, name)?;
-    Some(read_only((name.to_string(), report)))
+    Some(read_only(name.to_string(), report))
 }
 
 /// What this broker reports about itself, as far as the request asks for it.
@@ -179,7 +180,7 @@ async fn without_keys(
     }
 }
 
-fn read_only((name, value): (String, String)) -> DescribeConfigsResourceResult {
+fn read_only(name: String, value: String) -> DescribeConfigsResourceResult {
     DescribeConfigsResourceResult::default()
         .with_name(text(name))
         .with_value(Some(text(value)))

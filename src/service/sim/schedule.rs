@@ -463,11 +463,11 @@ impl World {
 
     /// The extra delay of a request that changes a partition's record, and the partition if another broker should change it first (N15).
     pub fn change_is_late(&mut self, request: &Request) -> (u64, Option<i32>) {
-        let kind = self.chaos.as_ref().map(|chaos| (chaos.meddles, chaos.slow_changes));
-        let (Some((meddles, slow)), Some(partition)) = (kind, changed_by(request)) else { return (0, None) };
-        if meddles && self.random.chance(35) {
+        let Some(chaos) = &self.chaos else { return (0, None) };
+        let Some(partition) = changed_by(request) else { return (0, None) };
+        if chaos.meddles && self.random.chance(35) {
             (self.random.between(10, 80), Some(partition))
-        } else if slow && self.random.chance(50) {
+        } else if chaos.slow_changes && self.random.chance(50) {
             (self.random.between(20, 150), None)
         } else {
             (0, None)

@@ -58,7 +58,9 @@ impl FromRequestParts<Arc<WebState>> for Visitor {
         let session = parts.headers.get(SESSION_HEADER).and_then(|value| value.to_str().ok());
         let session = session.unwrap_or_default().into();
         let user = web.broker().ok().and_then(|broker| user_of(web, broker, &session, address));
-        if let (Admission::Refused(text), None) = (admission, &user) {
+        if let Admission::Refused(text) = admission
+            && user.is_none()
+        {
             return Err((StatusCode::UNAUTHORIZED, *text).into_response());
         }
         let broker = Arc::clone(web.broker().map_err(HttpFailure::into_response)?);

@@ -119,7 +119,8 @@ impl Records {
         let mut found = BTreeMap::new();
         for partition in client::view(&self.brokers, topic).await.partitions.into_keys() {
             let offsets = || expected.keys().filter(|(of, _)| *of == partition).map(|(_, offset)| *offset);
-            let (Some(mut next), Some(last)) = (offsets().min(), offsets().max()) else { continue };
+            let Some(mut next) = offsets().min() else { continue };
+            let Some(last) = offsets().max() else { continue };
             let wait = Wait::until(&format!("{topic}-{partition} is read"));
             while next <= last {
                 let mut leader =

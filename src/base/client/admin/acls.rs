@@ -64,7 +64,8 @@ pub async fn list(peer: &mut BrokerConn, filter: &Filter<'_>) -> Result<Vec<Acl>
     Ok(rules.collect())
 }
 
-pub async fn create(peer: &mut BrokerConn, (resource, entry): &Acl) -> Result<(), AdminError> {
+pub async fn create(peer: &mut BrokerConn, acl: &Acl) -> Result<(), AdminError> {
+    let (resource, entry) = acl;
     let creation = AclCreation::default()
         .with_resource_type(resource.kind.code())
         .with_resource_name(text(&resource.name))
@@ -81,7 +82,8 @@ pub async fn create(peer: &mut BrokerConn, (resource, entry): &Acl) -> Result<()
 }
 
 /// Deletes exactly this ACL.
-pub async fn delete(peer: &mut BrokerConn, (resource, entry): &Acl) -> Result<(), AdminError> {
+pub async fn delete(peer: &mut BrokerConn, acl: &Acl) -> Result<(), AdminError> {
+    let (resource, entry) = acl;
     let filter =
         Filter { resource: Some((resource.kind, &resource.name)), principal: Some(entry.principal.clone()) };
     let filter = filter

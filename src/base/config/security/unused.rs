@@ -33,7 +33,8 @@ pub fn check(settings: &Settings, keys: &BrokerConfig, problems: &mut Vec<Proble
         }
     }
     for name in settings.set_keys().filter(|name| settings.is_set_by_user(name)) {
-        let (Some(key), Some(setting)) = (BROKER_KEYS.get(name), settings.get(name)) else { continue };
+        let Some(key) = BROKER_KEYS.get(name) else { continue };
+        let Some(setting) = settings.get(name) else { continue };
         unused.check(name, key, &setting, of_all.reason(name), problems);
     }
     let protocols: BTreeMap<String, SecurityProtocol> =

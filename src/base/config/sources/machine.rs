@@ -37,7 +37,8 @@ fn limit_files(own: &str) -> Vec<PathBuf> {
     let mut files = vec![Path::new(V2.0).join(V2.1), Path::new(V1.0).join(V1.1)];
     for line in own.lines() {
         let mut fields = line.splitn(3, ':').skip(1);
-        let (Some(controllers), Some(path)) = (fields.next(), fields.next()) else { continue };
+        let Some(controllers) = fields.next() else { continue };
+        let Some(path) = fields.next() else { continue };
         let (root, name) = match controllers {
             "" => V2,
             _ if controllers.split(',').any(|controller| controller == "memory") => V1,

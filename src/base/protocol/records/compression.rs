@@ -245,7 +245,8 @@ fn expand_zstd(
 
 /// Whether the first frame declares a window above 2^[`ZSTD_WINDOW_LOG_MAX`] bytes (RFC 8878, 3.1.1.1).
 fn has_large_window(frame: &[u8]) -> bool {
-    let (Some(descriptor), Some(window)) = (frame.get(4), frame.get(5)) else { return false };
+    let Some(descriptor) = frame.get(4) else { return false };
+    let Some(window) = frame.get(5) else { return false };
     let is_single_segment = descriptor & 0x20 != 0;
     if is_single_segment {
         // The window is the whole content. Its size follows the id of the dictionary.

@@ -117,8 +117,15 @@ mod tests {
         let file = tempfile::tempfile().unwrap();
         file.set_len(1 << 20).unwrap();
         let mut stores = MmapAppender::default();
-        let mut stored =
-            |position| (0..20).filter(|_| stores.store(&file, &[1; 500], LAST, position)).count();
+        let mut stored = |position| {
+            let mut count = 0;
+            for _ in 0..20 {
+                if stores.store(&file, &[1; 500], LAST, position) {
+                    count += 1;
+                }
+            }
+            count
+        };
         assert_eq!(stored(0), 4);
         // A page behind the end causes the same signal as one without space.
         file.set_len(0).unwrap();

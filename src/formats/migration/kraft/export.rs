@@ -183,7 +183,7 @@ fn configuration(
             return leave_out("a delegation token".to_owned(), "left out: clients must get a new one");
         }
         ConfigEntity::Quota(entity) => {
-            return records.extend(entries.iter().filter_map(|it| quota(entity, it)));
+            return records.extend(entries.iter().filter_map(|(key, value)| quota(entity, key, value)));
         }
     };
     for (name, value) in entries {
@@ -213,7 +213,7 @@ fn credential(user: &str, mechanism: &str, text: &str) -> Option<UserScramCreden
     Some(UserScramCredential { name, mechanism, salt, stored_key, server_key, iterations })
 }
 
-fn quota(entity: &QuotaEntity, (key, value): (&String, &String)) -> Option<MetadataRecord> {
+fn quota(entity: &QuotaEntity, key: &str, value: &str) -> Option<MetadataRecord> {
     let parts = [("user", &entity.user), ("client-id", &entity.client_id), ("ip", &entity.ip)];
     let part = |(kind, name): (&str, &Option<QuotaName>)| {
         let entity_name = match name.as_ref()? {
@@ -224,7 +224,7 @@ fn quota(entity: &QuotaEntity, (key, value): (&String, &String)) -> Option<Metad
     };
     Some(MetadataRecord::ClientQuota(ClientQuota {
         entity: parts.into_iter().filter_map(part).collect(),
-        key: key.clone(),
+        key: key.to_owned(),
         value_bits: value.parse::<f64>().ok()?.to_bits().cast_signed(),
         remove: false,
     }))

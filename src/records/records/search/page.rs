@@ -107,7 +107,8 @@ impl<T> Page<T> {
         }
     }
 
-    fn leave_out(&mut self, (_, partition, offset): Rank) {
+    fn leave_out(&mut self, rank: Rank) {
+        let (_, partition, offset) = rank;
         let partition = i32::try_from(partition.abs()).unwrap_or(i32::MAX);
         if let Some(cursor) = self.cursors.get_mut(&partition) {
             cursor.left_out = Some(cursor.left_out.map_or(offset, |other| other.min(offset)));

@@ -208,7 +208,8 @@ pub(super) fn compared_log(partition: &Arc<Partition>) -> Option<ComparedLog> {
     Some(ComparedLog { extent, may_lead: partition.offline_state().is_none() })
 }
 
-pub(super) const fn restored_log((topic_id, partition): PartitionId, log: ComparedLog) -> RestoredLog {
+pub(super) const fn restored_log(id: PartitionId, log: ComparedLog) -> RestoredLog {
+    let (topic_id, partition) = id;
     let ComparedLog { extent, may_lead } = log;
     RestoredLog { topic_id, partition, leader_epoch: extent.leader_epoch, end_offset: extent.end, may_lead }
 }

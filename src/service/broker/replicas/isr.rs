@@ -112,8 +112,13 @@ impl Checks {
     }
 }
 
-/// A change that is being sent, with its partition, and the leader epoch if the leader waits for the outcome.
-type SentChange = (Arc<Partition>, Option<LeaderEpoch>, PartitionChange);
+/// A change that is being sent.
+struct SentChange {
+    partition: Arc<Partition>,
+    /// The leader epoch, if the leader waits for the outcome.
+    epoch: Option<LeaderEpoch>,
+    change: PartitionChange,
+}
 
 fn take_changes(cx: &BrokerContext, partitions: &[Arc<Partition>]) -> Vec<SentChange> {
     let image = cx.image();
@@ -129,15 +134,15 @@ fn take_changes(cx: &BrokerContext, partitions: &[Arc<Partition>]) -> Vec<SentCh
             None => (partition.next_tier_change(&image, me)?, None),
         };
         debug!(partition = %partition.name(), why = change.value.value.why, "ISR change");
-        Some((Arc::clone(partition), epoch, change))
+        Some(SentChange { partition: Arc::clone(partition), epoch, change })
     };
     partitions.iter().filter_map(take).collect()
 }
 
 async fn send(cx: Arc<BrokerContext>, taken: Vec<SentChange>) {
     let image = cx.image();
-    let moves: Vec<_> = taken.iter().map(|(.., change)| moves(&image, change)).collect();
-    let changes = taken.iter().map(|(.., change)| change.clone()).collect();
+    let moves: Vec<_> = taken.iter().map(|sent| moves(&image, &sent.change)).collect();
+    let changes = taken.iter().map(|sent| sent.change.clone()).collect();
     if taken.iter().any(is_hand_over) {
         // What has cut this broker off from its followers may stop these changes too.
         cx.metadata.resign_if_large_requests_fail();
@@ -145,8 +150,8 @@ async fn send(cx: Arc<BrokerContext>, taken: Vec<SentChange>) {
     let outcomes = cx.metadata.change_partitions(changes).await;
     report_hand_overs(&taken, &outcomes);
     let mut again = Vec::new();
-    for (((partition, epoch, change), outcome), (left, joined)) in taken.into_iter().zip(&outcomes).zip(moves)
-    {
+    for ((sent, outcome), (left, joined)) in taken.into_iter().zip(&outcomes).zip(moves) {
+        let SentChange { partition, epoch, change } = sent;
         if let Some(epoch) = epoch {
             partition.isr_outcome(epoch, change.read, outcome);
         }
@@ -167,8 +172,8 @@ async fn send(cx: Arc<BrokerContext>, taken: Vec<SentChange>) {
     }
 }
 
-fn is_hand_over((_, epoch, change): &SentChange) -> bool {
-    epoch.is_some_and(|epoch| epoch != change.value.value.leader_epoch)
+fn is_hand_over(sent: &SentChange) -> bool {
+    sent.epoch.is_some_and(|epoch| epoch != sent.change.value.value.leader_epoch)
 }
 
 fn report_hand_overs(taken: &[SentChange], outcomes: &[PartitionOutcome]) {

@@ -229,7 +229,8 @@ impl Table {
         forgotten.extend(dropped.filter(|id| partitions.contains_key(id)));
     }
 
-    fn hold(&mut self, group: &Name, (topic, index): PartitionId, since: Duration) -> CachedPartition {
+    fn hold(&mut self, group: &Name, partition: PartitionId, since: Duration) -> CachedPartition {
+        let (topic, index) = partition;
         let key = ShareKey { group: group.clone(), topic, index };
         let known = self.slots.entry(key.clone()).or_default();
         let slot = known.upgrade().unwrap_or_else(|| Arc::new(Slot::new(key)));

@@ -20,9 +20,7 @@ pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
     let topics = broker.cx.partitions.topics();
     report_traffic(scrape, &topics);
     let held = topics.iter().flat_map(|topic| topic.partitions()).take(PARTITIONS_MAX + 1);
-    // Each partition is paired with the text of its label.
-    let held: Vec<(&Partition, String)> =
-        held.map(|partition| (&**partition, partition.name().partition.to_string())).collect();
+    let held: Vec<LabelledPartition<'_>> = held.map(|partition| LabelledPartition::new(partition)).collect();
     let is_cut = held.len() > PARTITIONS_MAX;
     report! { scrape =>
         /// 1 if this broker has too many partitions to report each of them
@@ -61,12 +59,25 @@ fn report_traffic(scrape: &mut Scrape<'_>, topics: &[Arc<Topic>]) {
     }
 }
 
-fn labels<'a>((partition, index): &'a (&Partition, String)) -> [(&'static str, &'a str); 2] {
-    [("topic", partition.name().topic.as_str()), ("partition", index)]
+/// A partition, and the text of its label `partition`.
+struct LabelledPartition<'a> {
+    partition: &'a Partition,
+    index: String,
 }
 
-fn report_logs(scrape: &mut Scrape<'_>, held: &[(&Partition, String)]) {
-    let each = |value: fn(&Partition) -> f64| held.iter().map(move |one| (labels(one), value(one.0)));
+impl<'a> LabelledPartition<'a> {
+    fn new(partition: &'a Partition) -> Self {
+        Self { partition, index: partition.name().partition.to_string() }
+    }
+
+    fn labels(&self) -> [(&'static str, &str); 2] {
+        [("topic", self.partition.name().topic.as_str()), ("partition", &self.index)]
+    }
+}
+
+fn report_logs(scrape: &mut Scrape<'_>, held: &[LabelledPartition<'_>]) {
+    let each =
+        |value: fn(&Partition) -> f64| held.iter().map(move |one| (one.labels(), value(one.partition)));
     report! { scrape =>
         /// Bytes of a log here (kafka.log:type=Log,name=Size)
         gauge ketcd_partition_size_bytes each each(|one| one.log().size_bytes() as f64);
@@ -78,17 +89,18 @@ fn report_logs(scrape: &mut Scrape<'_>, held: &[(&Partition, String)]) {
 }
 
 /// The metric names of kafka_exporter. Only the leader reports them, so that each series exists once per cluster.
-fn report_led(scrape: &mut Scrape<'_>, broker: &Broker, held: &[(&Partition, String)]) {
+fn report_led(scrape: &mut Scrape<'_>, broker: &Broker, held: &[LabelledPartition<'_>]) {
     let image = broker.image();
     let led = held.iter().filter_map(|one| {
-        let state = image.partition(one.0.topic_id(), one.0.name().partition)?;
+        let state = image.partition(one.partition.topic_id(), one.partition.name().partition)?;
         (election::leader_now(&image, state) == Some(broker.id())).then_some((one, state))
     });
     let led: Vec<_> = led.collect();
-    let logs =
-        |value: fn(&Partition) -> i64| led.iter().map(move |(one, _)| (labels(one), value(one.0) as f64));
+    let logs = |value: fn(&Partition) -> i64| {
+        led.iter().map(move |(one, _)| (one.labels(), value(one.partition) as f64))
+    };
     let states = |value: &dyn Fn(&PartitionImage) -> f64| {
-        led.iter().map(|(one, state)| (labels(one), value(state))).collect::<Vec<_>>()
+        led.iter().map(|(one, state)| (one.labels(), value(state))).collect::<Vec<_>>()
     };
     let in_sync = |state: &PartitionImage| members::isr_size(&image, &state.isr);
     report! { scrape =>

@@ -170,7 +170,11 @@ impl Partition {
         leader: Arc<TierLeader>,
     ) -> Result<(), Unusable> {
         self.log.settled().await?;
-        let (Some(tier), Some(manifest)) = (self.tier(), leader.claimed().await) else { return Ok(()) };
+        let tier = self.tier();
+        let claimed = leader.claimed().await;
+        let Some(tier) = tier else { return Ok(()) };
+        let Some(manifest) = claimed else { return Ok(()) };
+
         // A single replica covers lost offsets with empty batches, which must not hide the bucket's records.
         let records_end = self.log.end_of_records().await?;
         let log_end = self.log.log_end_offset();

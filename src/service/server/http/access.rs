@@ -128,7 +128,11 @@ pub(in crate::server) async fn check(
     // The files of the web UI are public, because it is the web UI that asks for the token.
     let path = request.uri().path();
     let is_web_ui = path == "/" || path.starts_with(WEB_UI_FILES) || path.starts_with(WEB_UI_ROUTES);
-    let (Admission::Refused(text), false) = (admission, is_web_ui) else { return next.run(request).await };
+    if is_web_ui {
+        return next.run(request).await;
+    }
+
+    let Admission::Refused(text) = admission else { return next.run(request).await };
     if is_probe {
         let response = next.run(request).await;
         let word = if response.status().is_success() { "ok" } else { "failed" };

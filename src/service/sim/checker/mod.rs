@@ -249,7 +249,9 @@ impl Checker {
                     if truth.cut_in.is_some_and(|cut| *epoch < cut) {
                         continue;
                     }
-                    if let (Some(log), true) = (node.log(*partition), truth.cut_in.is_some()) {
+                    if let Some(log) = node.log(*partition)
+                        && truth.cut_in.is_some()
+                    {
                         // The prefix that the leader held as committed before the cut is committed again.
                         let known = truth.committed.len().min(*from);
                         truth.committed.extend_from_slice(&log.values[known..*from]);
@@ -293,7 +295,8 @@ impl Checker {
             (Some(cut), Some(epoch)) => epoch < cut,
             _ => false,
         };
-        if let (Some(known), Some(epoch)) = (request.epoch, reply.in_epoch)
+        if let Some(known) = request.epoch
+            && let Some(epoch) = reply.in_epoch
             && !matches!(request.kind, ClientKind::Produce { .. })
             && known != epoch
         {

@@ -65,7 +65,8 @@ impl Process {
                     .then(|| election::successor(&image, state, me.id))
                     .flatten()
             });
-            if let (Role::Leader(leading), Some(to)) = (&mut replica.role, successor)
+            if let Role::Leader(leading) = &mut replica.role
+                && let Some(to) = successor
                 && !leading.handing_over
                 && image.brokers.get(&me.id).is_some_and(|live| live.draining)
             {

@@ -17,7 +17,9 @@ impl Replica {
         let produces = matches!(request.kind, ClientKind::Produce { .. });
         let checked = if produces { Ok(()) } else { self.check_epoch(request.epoch) };
         let end = self.log.end();
-        if let (Role::Follower(following), ClientKind::Read { from }) = (&self.role, request.kind) {
+        if let Role::Follower(following) = &self.role
+            && let ClientKind::Read { from } = request.kind
+        {
             return match checked {
                 Ok(()) => {
                     let response = self.read_as_follower(from, following.agrees);

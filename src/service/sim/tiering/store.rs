@@ -53,7 +53,8 @@ impl SimStore {
         }
     }
 
-    pub fn apply(&self, (name, contents): Change) {
+    pub fn apply(&self, change: Change) {
+        let (name, contents) = change;
         if self.prints {
             println!("{} {name}", if contents.is_some() { "put" } else { "delete" });
         }

@@ -179,7 +179,12 @@ impl World {
             log.records.truncate(self.between(self.acknowledged.len(), log.records.len()));
         }
         log.high_watermark = self.between(log.start, log.high_watermark);
-        log.rolls = (log.start..log.records.len()).filter(|_| self.random.chance(20)).collect();
+        log.rolls.clear();
+        for offset in log.start..log.records.len() {
+            if self.random.chance(20) {
+                log.rolls.push(offset);
+            }
+        }
         self.start_leader(log, is_recovering);
     }
 

@@ -84,9 +84,8 @@ impl World {
     /// Before it registers, a process reads the last registration: a late registration must not overwrite what a later process
     /// reported (rule B2).
     fn compares_last_lifetime(&self, node: BrokerId, life: u64, request: &mut Request) {
-        let (Request::Register { txn, .. }, Some(process)) = (request, &self.nodes[&node].process) else {
-            return;
-        };
+        let Request::Register { txn, .. } = request else { return };
+        let Some(process) = &self.nodes[&node].process else { return };
         let last = self.etcd.changed(&keys().bytes(&Key::BrokerLast(process.id)));
         let incarnation = uuid::Uuid::from_u128(u128::from(life));
         *txn = builders::as_last_registration(txn.clone(), keys(), process.id, incarnation, last);

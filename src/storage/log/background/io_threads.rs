@@ -48,26 +48,34 @@ impl Work {
     }
 }
 
-/// Each kind of work, the name of its threads, and their number if `storage.threads` is `threads`.
-const fn kinds(threads: usize) -> [(Work, &'static str, usize); 11] {
+/// The threads for one kind of work.
+struct PoolConfig {
+    work: Work,
+    thread_name: &'static str,
+    threads: usize,
+}
+
+/// The pool for each kind of work, if `storage.threads` is `threads`.
+const fn pool_configs(threads: usize) -> [PoolConfig; 11] {
     [
-        (Work::Append, "storage", threads),
-        (Work::Recover, "recover", threads),
-        (Work::Check, "check", threads),
-        (Work::Read, "read", threads),
-        (Work::ReadAhead, "read-ahead", threads),
+        PoolConfig { work: Work::Append, thread_name: "storage", threads },
+        PoolConfig { work: Work::Recover, thread_name: "recover", threads },
+        PoolConfig { work: Work::Check, thread_name: "check", threads },
+        PoolConfig { work: Work::Read, thread_name: "read", threads },
+        PoolConfig { work: Work::ReadAhead, thread_name: "read-ahead", threads },
         // Two threads: two disks can sync concurrently, and one slow sync or look-up does not delay all others.
-        (Work::Sync, "sync", 2),
-        (Work::LookUp, "look-up", 2),
-        (Work::Extend, "extend", 1),
-        (Work::Remove, "remove", 1),
-        (Work::Maintenance, "maintenance", 1),
-        (Work::Describe, "describe", 1),
+        PoolConfig { work: Work::Sync, thread_name: "sync", threads: 2 },
+        PoolConfig { work: Work::LookUp, thread_name: "look-up", threads: 2 },
+        PoolConfig { work: Work::Extend, thread_name: "extend", threads: 1 },
+        PoolConfig { work: Work::Remove, thread_name: "remove", threads: 1 },
+        PoolConfig { work: Work::Maintenance, thread_name: "maintenance", threads: 1 },
+        PoolConfig { work: Work::Describe, thread_name: "describe", threads: 1 },
     ]
 }
 
-fn pool((work, name, threads): (Work, &str, usize)) -> (Work, Arc<Runtime>) {
-    let pool = Builder::new_current_thread().thread_name(name).max_blocking_threads(threads).build();
+fn start_pool(config: PoolConfig) -> (Work, Arc<Runtime>) {
+    let PoolConfig { work, thread_name, threads } = config;
+    let pool = Builder::new_current_thread().thread_name(thread_name).max_blocking_threads(threads).build();
     (work, Arc::new(pool.expect("a runtime without I/O needs no resources")))
 }
 
@@ -89,7 +97,7 @@ impl Storage {
         let threads = threads.max(1);
         Self(Arc::new(Pools {
             threads,
-            by_work: kinds(threads).map(pool).into(),
+            by_work: pool_configs(threads).map(start_pool).into(),
             #[cfg(any(test, feature = "testing"))]
             unfinished: tokio_util::task::TaskTracker::new(),
         }))
@@ -99,7 +107,10 @@ impl Storage {
     pub(in crate::log) fn for_another_directory(&self) -> Self {
         let common = self.0.by_work.iter().filter(|(work, _)| work.is_common());
         let common = common.map(|(work, pool)| (*work, Arc::clone(pool)));
-        let own = kinds(self.0.threads).into_iter().filter(|(work, ..)| !work.is_common()).map(pool);
+        let own = pool_configs(self.0.threads)
+            .into_iter()
+            .filter(|config| !config.work.is_common())
+            .map(start_pool);
         Self(Arc::new(Pools {
             threads: self.0.threads,
             by_work: own.chain(common).collect(),

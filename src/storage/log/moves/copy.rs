@@ -183,7 +183,8 @@ impl Copy {
         let path = SegmentFile::Log.path(&log.directory(), base);
         let modified_ms = log.log_dir().volume.modified_ms(&path).ok().flatten();
         if let Some(copied) = self.segments.get_mut(&base)
-            && let (Some(file), Some(modified_ms)) = (copied.file.take(), modified_ms)
+            && let Some(file) = copied.file.take()
+            && let Some(modified_ms) = modified_ms
         {
             // Retention uses the file's time for records without timestamps.
             file.set_modified_ms(modified_ms).map_err(|error| self.to.write_error("copy of a log", error))?;

@@ -38,12 +38,14 @@ struct AdoptedBroker {
 
 /// Writes the description of the broker that `plan` takes over.
 pub fn write(plan: &Plan, data: &Path) -> Outcome {
+    let not_one_broker =
+        || Error::invalid("--part takes over one broker").help("name the directories of one broker only");
     let mut brokers = plan.brokers();
-    let (Some(broker), None) = (brokers.next(), brokers.next()) else {
-        return Err(
-            Error::invalid("--part takes over one broker").help("name the directories of one broker only")
-        );
-    };
+    let broker = brokers.next().ok_or_else(not_one_broker)?;
+    if brokers.next().is_some() {
+        return Err(not_one_broker());
+    }
+
     let original = &plan.original;
     let part = AdoptedBroker {
         cluster_id: original.cluster_id.clone(),

@@ -31,7 +31,9 @@ pub async fn run(args: DescribeArgs) -> Outcome {
 
 fn page(group: &Group, format: Format) -> Screen {
     let mut head = format!("group {}  {}  {}", group.group, group.kind, group.state);
-    if let (Some(epoch), Some(assignment)) = (group.epoch, group.assignment_epoch) {
+    if let Some(epoch) = group.epoch
+        && let Some(assignment) = group.assignment_epoch
+    {
         head.push_str(&format!("  epoch {epoch}  assignment epoch {assignment}"));
     }
     if group.kind == "classic" && !group.protocol_type.is_empty() {

@@ -60,6 +60,7 @@ fn segments(path: &Path, help: &str) -> Outcome<Vec<PathBuf>> {
 }
 
 /// Whether an entry of a directory is a `.log` file.
-fn is_segment((file, is_directory): &(PathBuf, bool)) -> bool {
+fn is_segment(entry: &(PathBuf, bool)) -> bool {
+    let (file, is_directory) = entry;
     !is_directory && file.extension().is_some_and(|extension| extension == "log")
 }

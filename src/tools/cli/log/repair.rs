@@ -62,9 +62,9 @@ pub async fn run(args: RepairArgs) -> Outcome {
     // The lock is in the parent of the real path.
     let partition = Volume::open(&args.path).map_err(cannot)?;
     let path = partition.root();
-    let (Some(root), Some(name)) = (path.parent(), path.file_name().and_then(|name| name.to_str())) else {
-        return Err(cannot(std::io::ErrorKind::InvalidInput.into()));
-    };
+    let invalid_path = || cannot(std::io::ErrorKind::InvalidInput.into());
+    let root = path.parent().ok_or_else(invalid_path)?;
+    let name = path.file_name().and_then(|name| name.to_str()).ok_or_else(invalid_path)?;
     if !read::directory(path).map_err(cannot)?.iter().any(is_segment) {
         return Err(Error::failure("there are no segments").at(path.display()).help(hint));
     }

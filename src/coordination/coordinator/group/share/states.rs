@@ -40,7 +40,7 @@ enum Purpose {
 }
 
 impl States {
-    fn is_initialized(&self, (topic, index): (TopicId, i32)) -> bool {
+    fn is_initialized(&self, topic: TopicId, index: i32) -> bool {
         self.initialized.get(&topic).is_some_and(|indexes| indexes.contains(&index))
     }
 
@@ -53,7 +53,8 @@ impl States {
     fn missing(&self, topic: &TopicImage) -> impl Iterator<Item = ((TopicId, i32), i64)> {
         let all = (0..).take(topic.partitions.len());
         let first_added = self.first_added(topic.id);
-        let missing = all.map(|index| (topic.id, index)).filter(|partition| !self.is_initialized(*partition));
+        let missing =
+            all.filter(|index| !self.is_initialized(topic.id, *index)).map(|index| (topic.id, index));
         missing.map(move |partition| (partition, if partition.1 < first_added { NO_START } else { 0 }))
     }
 }
@@ -187,7 +188,7 @@ impl ShareGroup {
         self.bump_epoch(context, self.version.metadata_hash);
         self.change_states(context, |states| {
             for &(topic, index) in offsets.keys() {
-                if !states.is_initialized((topic, index)) {
+                if !states.is_initialized(topic, index) {
                     states.unsettled.entry(topic).or_default().insert(index);
                 }
             }

@@ -12,7 +12,9 @@ impl World {
     /// The leader of a partition is replaced. While etcd is away, there is no election.
     pub fn crash(&mut self, place: PartitionId) {
         let outage_end = self.outage_end();
-        if let (Some(end), PartitionId::Data(_)) = (outage_end, place) {
+        if let Some(end) = outage_end
+            && let PartitionId::Data(_) = place
+        {
             return self.at(end, Event::Crash(place));
         }
         self.checker.counters.failovers += 1;

@@ -51,7 +51,8 @@ impl World {
         let transaction = this.transaction;
         let producer = this.producer;
         if let Response::Code(ErrorCode::ProducerFenced) = response
-            && let (Some(Step::Init { .. }), Some(first)) = (step, this.first)
+            && let Some(Step::Init { .. }) = step
+            && let Some(first) = this.first
         {
             self.checker.fenced(&transactional_id(slot), first)?;
         }

@@ -123,7 +123,9 @@ impl State {
         let mut takers: BTreeSet<_> = subscribers.iter().map(|m| (self.load(*m), *m)).collect();
         let mut givers: BTreeSet<_> = owned.keys().map(|m| (self.load(*m), *m)).collect();
         let mut moved = 0;
-        while let (Some(&(most, giver)), Some(&(least, taker))) = (givers.last(), takers.first()) {
+        while let Some(&(most, giver)) = givers.last()
+            && let Some(&(least, taker)) = takers.first()
+        {
             if most < least + 2 {
                 break;
             }

@@ -194,7 +194,7 @@ proptest! {
                 _ => {
                     let (group, change) = world.tasks.pop().unwrap();
                     world.asks(Command::StatesChanged(group, if event == 6 { Ok(()) } else { FAILED }));
-                    if let (6, StateChange::Initialize { offsets, .. }) = (event, change) {
+                    if event == 6 && let StateChange::Initialize { offsets, .. } = change {
                         starts.extend(offsets.into_iter().map(|((_, index), start)| (index, start)));
                         first_added.get_or_insert(starts.len());
                     }
