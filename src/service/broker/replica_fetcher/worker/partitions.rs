@@ -94,7 +94,12 @@ impl Worker {
     }
 
     pub(super) fn remove_partition(&mut self, key: PartitionId) {
-        self.partitions.remove(&key);
+        // The end of its pause would otherwise change its state if it is followed again.
+        if let Some(removed) = self.partitions.remove(&key)
+            && let FetchState::Pausing(until) = removed.state
+        {
+            self.pausing.remove(&(until, key));
+        }
         self.inbox.failures.lock().forget_partition(key);
         self.session.forget(key);
     }
