@@ -250,12 +250,20 @@ impl<'a> ResponseBuilder<'a> {
     fn group_by_topic(&mut self, fetched: &mut [Fetched]) -> Vec<FetchedTopic> {
         let mut topics: Vec<FetchedTopic> = Vec::new();
         let mut places = HashMap::default();
+        let partition_count = fetched.len();
         for of_topic in fetched.chunk_by_mut(Fetched::has_topic_of) {
             let Some(key) = of_topic.first().map(|first| &first.asked.key.topic) else { continue };
-            let place = *places.entry(key.clone()).or_insert_with(|| {
+            let mut add_topic = || {
                 topics.push(empty_topic(key));
                 topics.len() - 1
-            });
+            };
+            // Most responses have only one topic, and need no table.
+            let place = if of_topic.len() == partition_count {
+                add_topic()
+            } else {
+                *places.entry(key.clone()).or_insert_with(add_topic)
+            };
+
             if let Some(topic) = topics.get_mut(place) {
                 // A partition of the response is large, so it is filled in at its place.
                 let first = topic.partitions.len();

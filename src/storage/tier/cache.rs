@@ -105,8 +105,8 @@ impl<V> Entry<V> {
     }
 
     fn has_expired(&self) -> bool {
-        let lifetime = if self.stage == Stage::Finished { SHORT } else { UNUSED_MAX };
-        self.value.is_some() && self.since.elapsed() >= lifetime
+        let kept_for = if self.stage == Stage::Finished { SHORT } else { UNUSED_MAX };
+        self.value.is_some() && self.since.elapsed() >= kept_for
     }
 }
 

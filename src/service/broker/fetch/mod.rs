@@ -98,7 +98,8 @@ pub async fn fetch(
     let fetch = Fetch {
         fetches,
         params,
-        deadline: pin!(tokio::time::sleep_until(begun + params.max_wait)),
+        deadline: begun + params.max_wait,
+        timer: pin!(None),
         ready_before: begun + params.max_wait.min(ROLE_TIMEOUT_MAX),
         // A consumer's request without partitions waits for nothing.
         is_over: params.max_wait.is_zero() || (params.follower.is_none() && request.is_empty()),
@@ -122,7 +123,9 @@ pub async fn fetch(
 struct Fetch<'a> {
     fetches: &'a Fetches,
     params: &'a FetchParams<'a>,
-    deadline: Pin<&'a mut Sleep>,
+    deadline: Instant,
+    /// Ends at the deadline. It is started by the first wait, which a fetch that finds records does not need.
+    timer: Pin<&'a mut Option<Sleep>>,
     /// How long it waits for roles that have not begun.
     ready_before: Instant,
     /// It must not wait any more.
@@ -136,7 +139,7 @@ impl Fetch<'_> {
             && !self.is_over
             && self.params.min_bytes() > 0
         {
-            pace.hold(self.deadline.deadline()).await;
+            pace.hold(self.deadline).await;
         }
     }
 
@@ -254,12 +257,18 @@ impl Fetch<'_> {
                 None => std::future::pending().await,
             }
         };
+
+        if self.timer.is_none() {
+            self.timer.set(Some(tokio::time::sleep_until(self.deadline)));
+        }
+        let timer = self.timer.as_mut().as_pin_mut().expect("the timer is started");
+
         tokio::select! {
             biased;
             () = self.fetches.cx.stopping.cancelled() => self.is_over = true,
             () = woken => {}
             () = throttle_ends => {}
-            () = &mut self.deadline => self.is_over = true,
+            () = timer => self.is_over = true,
         }
     }
 }

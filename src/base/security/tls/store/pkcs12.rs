@@ -24,7 +24,8 @@ const TRUSTED_USAGE: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.16.840.1
 pub fn entries(bytes: &[u8], password: Password<'_>) -> Result<Entries, TlsError> {
     let store = Pfx::from_der(bytes).map_err(malformed)?;
     let content: OctetString = store.auth_safe.content.decode_as().map_err(malformed)?;
-    if let (Some(mac), Some(text)) = (&store.mac_data, password.text)
+    if let Some(mac) = &store.mac_data
+        && let Some(text) = password.text
         && !has_mac(content.as_bytes(), mac, text)?
     {
         return Err(password.does_not_open("the store"));
