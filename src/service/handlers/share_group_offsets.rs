@@ -148,7 +148,7 @@ async fn look_up(broker: &Broker, group: &Name, initialized: &Partitions, topics
             // The summary does not tell which of the finished records are still in the log.
             if summary.start_offset < range.start {
                 let key = ShareKey { group: group.clone(), topic, index: place.index };
-                if let Ok(progress) = broker.share_groups.progress_of_summary(&key, &summary).await {
+                if let Ok(progress) = broker.share_groups.stored_progress(&key).await {
                     place.lag = progress.unfinished(range.start..range.end);
                 }
             }

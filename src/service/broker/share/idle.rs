@@ -12,19 +12,16 @@ use tokio_util::sync::CancellationToken;
 
 use super::ShareGroups;
 use super::request::{Limits, ShareRequest};
-use super::sessions::SessionId;
-use super::sessions::ShareConnection;
+use super::sessions::{SessionId, ShareConnection};
 use crate::broker::peers::BrokerRequest;
 use crate::client::{BrokerConn, ClientError};
 use crate::coordinator::group::command::Name;
-use crate::coordinator::share::STATE_TOPIC;
-use crate::coordinator::share::ShareKey;
+use crate::coordinator::share::{STATE_TOPIC, ShareKey};
 use crate::metadata::image::ClusterImage;
 use crate::protocol::messages::share_fetch::{AcknowledgedPartition, CLOSES, ShareFetch};
 use crate::protocol::messages::share_state::by_topic;
 use crate::replication::election;
-use crate::types::BrokerId;
-use crate::types::Offset;
+use crate::types::{BrokerId, LeaderEpoch, Offset};
 
 const INTERVAL: Duration = Duration::from_secs(2);
 /// Most requests that are under way.
@@ -34,9 +31,16 @@ const REQUESTS_MAX: usize = 8;
 #[derive(PartialEq, Eq)]
 struct SearchedState {
     revision: i64,
-    loaded_shards: usize,
-    /// Each change of a state is a record in one of these logs.
-    log_ends: Vec<Offset>,
+    shards: Vec<SearchedShard>,
+}
+
+/// A shard that this broker has loaded.
+#[derive(PartialEq, Eq)]
+struct SearchedShard {
+    index: i32,
+    epoch: LeaderEpoch,
+    /// Each change of a state is a record in its log.
+    log_end: Offset,
 }
 
 /// Finds the states of this broker's share coordinator that need a load.
@@ -67,10 +71,14 @@ impl ShareGroups {
         }
 
         let topic = self.cx.partitions.topic(STATE_TOPIC)?;
-        let log_ends = topic.partitions().map(|partition| partition.log().log_end_offset()).collect();
-        let mut loaded_shards = 0;
-        self.coordinators.share.inspect(|_| loaded_shards += 1);
-        Some(SearchedState { revision: image.events_revision, loaded_shards, log_ends })
+        let mut shards = Vec::new();
+        for partition in topic.partitions() {
+            let index = partition.name().partition;
+            if let Some((epoch, ())) = self.coordinators.share.inspect_partition(index, |_| ()) {
+                shards.push(SearchedShard { index, epoch, log_end: partition.log().log_end_offset() });
+            }
+        }
+        Some(SearchedState { revision: image.events_revision, shards })
     }
 
     /// Asks the leaders once to load these share partitions, and waits for a short time.

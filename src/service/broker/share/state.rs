@@ -15,7 +15,7 @@ use crate::coordinator::share::shard::ShareShard;
 use crate::coordinator::share::{ShareCoordinator, ShareKey};
 use crate::protocol::error::ErrorCode;
 use crate::protocol::messages::share_state::{
-    DeleteState, InitializeState, NO_START, PartitionRequest, ReadState, StateSummary, SummarizeState,
+    DeleteState, InitializeState, NO_START, PartitionRequest, ReadState, SummarizeState,
 };
 use crate::replication::Partition;
 use crate::types::TopicId;
@@ -113,19 +113,11 @@ impl ShareGroups {
     /// The stored progress, read without fencing a leader.
     ///
     /// Errors: INVALID_REQUEST if the group has no state in the partition.
-    async fn stored_progress(&self, key: &ShareKey) -> Result<Progress, ErrorCode> {
+    pub async fn stored_progress(&self, key: &ShareKey) -> Result<Progress, ErrorCode> {
+        // A caller's own summary may be seconds old. After a seek, the read would store its outdated leader epoch.
         let summary = self.ask_with_retries(key, SummarizeState { index: key.index, leader_epoch: 0 }).await;
-        self.progress_of_summary(key, &checked::<SummarizeState>(summary)?).await
-    }
+        let leader_epoch = checked::<SummarizeState>(summary)?.leader_epoch;
 
-    /// The stored progress of a share partition with this summary.
-    pub async fn progress_of_summary(
-        &self,
-        key: &ShareKey,
-        summary: &StateSummary,
-    ) -> Result<Progress, ErrorCode> {
-        // A read in a later leader epoch would fence the leader.
-        let leader_epoch = summary.leader_epoch;
         let read = ReadState { index: key.index, leader_epoch, ..ReadState::default() };
         let state = checked::<ReadState>(self.ask_with_retries(key, read).await)?;
         Ok(Progress::of(state.start_offset, &state.batches))
