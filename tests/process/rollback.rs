@@ -120,7 +120,7 @@ impl Restored {
         for broker in &mut self.brokers[..2] {
             let from = broker.line_count();
             broker.spawn();
-            broker.wait_for_line(from, "`ketcd meta restore`");
+            broker.wait_for_line(from, "`ketcd meta restore DIR");
         }
         // The backup also has the registrations of the others, until their leases end.
         for id in [1, 2] {
@@ -128,7 +128,7 @@ impl Restored {
         }
         eventually_blocking("health names the command", || {
             let (code, health) = ketcd(&["cluster", "health", "-b", &self.brokers[2].bootstrap()]);
-            code != 0 && health.contains("`ketcd meta restore`")
+            code != 0 && health.contains("`ketcd meta restore DIR")
         });
         self.brokers[..2].iter_mut().for_each(|broker| broker.kill());
     }
@@ -197,7 +197,7 @@ async fn etcd_is_restored_under_a_running_broker(writes: usize) {
     }
     let from = node.line_count();
     node.thaw();
-    node.wait_for_line(from, "`ketcd meta restore`");
+    node.wait_for_line(from, "`ketcd meta restore DIR");
     assert!(data.join("t-0").exists());
 
     let accept = ["meta", "restore", "--accept", "--yes", "--etcd", &etcd.endpoint(), "--cluster", "back"];

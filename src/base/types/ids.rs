@@ -202,11 +202,27 @@ pub fn decode_uuid(text: &str) -> Result<Uuid, InvalidUuid> {
 
 /// Names a restore of the metadata by its generation and its restored revision. A later restore has a larger id. In JSON it is an array.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct RestoreId(u32, i64);
+#[serde(from = "(u32, i64)", into = "(u32, i64)")]
+pub struct RestoreId {
+    generation: u32,
+    restored_revision: i64,
+}
 
 impl RestoreId {
     pub const fn new(generation: u32, restored_revision: i64) -> Self {
-        Self(generation, restored_revision)
+        Self { generation, restored_revision }
+    }
+}
+
+impl From<(u32, i64)> for RestoreId {
+    fn from(array: (u32, i64)) -> Self {
+        Self::new(array.0, array.1)
+    }
+}
+
+impl From<RestoreId> for (u32, i64) {
+    fn from(id: RestoreId) -> Self {
+        (id.generation, id.restored_revision)
     }
 }
 

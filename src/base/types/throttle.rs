@@ -46,25 +46,31 @@ impl Throttle {
 
 /// A throttle of bytes that several threads share, with a rate that can change. It begins without a limit.
 #[derive(Debug)]
-pub struct SharedThrottle(Mutex<(f64, Throttle)>);
+pub struct SharedThrottle(Mutex<RatedThrottle>);
+
+#[derive(Debug)]
+struct RatedThrottle {
+    bytes_per_second: f64,
+    throttle: Throttle,
+}
 
 impl Default for SharedThrottle {
     fn default() -> Self {
-        Self(Mutex::new((f64::MAX, Throttle::default())))
+        Self(Mutex::new(RatedThrottle { bytes_per_second: f64::MAX, throttle: Throttle::default() }))
     }
 }
 
 impl SharedThrottle {
     pub fn set_rate(&self, bytes_per_second: f64) {
-        self.0.lock().0 = bytes_per_second;
+        self.0.lock().bytes_per_second = bytes_per_second;
     }
 
     /// Counts `bytes` as [`Throttle::add`] does, or with a `burst` as [`Throttle::add_with_burst`].
     pub fn add(&self, bytes: usize, burst: Option<Duration>, now: Duration) -> Duration {
-        let (per_second, throttle) = &mut *self.0.lock();
+        let RatedThrottle { bytes_per_second, throttle } = &mut *self.0.lock();
         match burst {
-            Some(burst) => throttle.add_with_burst(bytes as f64, *per_second, burst, now),
-            None => throttle.add(bytes as f64, *per_second, now),
+            Some(burst) => throttle.add_with_burst(bytes as f64, *bytes_per_second, burst, now),
+            None => throttle.add(bytes as f64, *bytes_per_second, now),
         }
     }
 }

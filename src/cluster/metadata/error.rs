@@ -7,8 +7,8 @@ use super::keys::{Levels, ValueError};
 use crate::types::BrokerId;
 
 /// What an operator can do if etcd has older metadata than a broker.
-const RESTORE_HINT: &str = "`ketcd meta restore` brings the newer metadata back, from this broker's first log directory, or accepts the older \
-(also etcd.accept.rollback=true)";
+pub const RESTORE_HINT: &str = "`ketcd meta restore DIR --replace` brings the newer metadata back from the first log directories of the \
+brokers. `ketcd meta restore --accept` goes on with the older, as etcd.accept.rollback=true does";
 
 /// Why a metadata operation failed. Retriable ones: see [`MetadataError::retriable`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -117,7 +117,8 @@ pub enum MetadataError {
     },
     /// The cluster id in etcd differs from the one on this node's disks.
     #[error(
-        "etcd holds cluster {found}, this broker belongs to cluster {expected}; check etcd.endpoints and etcd.prefix; if etcd has lost its data, run `ketcd meta restore`; for a new cluster, use empty data directories"
+        "etcd holds cluster {found}, this broker belongs to cluster {expected}. Check etcd.endpoints and etcd.prefix. If etcd has lost \
+         its data, run `ketcd meta restore DIR` with the brokers' first log directories. For a new cluster, use empty data directories"
     )]
     ClusterIdMismatch {
         /// The id on this node's disks.
@@ -127,7 +128,7 @@ pub enum MetadataError {
     },
     /// etcd's revision is lower than one that this node has seen.
     #[error(
-        "etcd is at revision {now}, this node has seen {seen}: it was restored from a backup, or is another etcd; check etcd.endpoints; {}",
+        "etcd is at revision {now}, this node has seen {seen}: it was restored from a backup, or is another etcd. Check etcd.endpoints. {}",
         RESTORE_HINT
     )]
     RolledBack {
@@ -137,7 +138,7 @@ pub enum MetadataError {
         now: i64,
     },
     /// etcd lacks a change that this node has seen, though its revision is not lower.
-    #[error("etcd {lost}: it was restored from a backup, or keys were deleted; {}", RESTORE_HINT)]
+    #[error("etcd {lost}: it was restored from a backup, or keys were deleted. {}", RESTORE_HINT)]
     ChangeRolledBack {
         /// What it has instead, and what this node has seen.
         lost: String,
@@ -149,7 +150,7 @@ pub enum MetadataError {
     BeingReplaced,
     /// Another broker has seen changes that etcd lacks.
     #[error(
-        "another broker refuses this etcd, which lacks changes that it has seen: `ketcd meta restore --replace` with the directories of all \
+        "another broker refuses this etcd, which lacks changes that it has seen: `ketcd meta restore DIR --replace` with the directories of all \
          brokers brings the newer metadata back, and `ketcd meta restore --accept` goes on without it"
     )]
     RefusedByOther,

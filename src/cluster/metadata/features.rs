@@ -66,8 +66,8 @@ pub static FEATURES: &[Feature] = &[
     // Kafka's feature for groups of KIP-848.
     Feature {
         name: "group.version",
-        supported: Levels(0, 1),
-        supported_before: Levels(0, 1),
+        supported: Levels { min: 0, max: 1 },
+        supported_before: Levels { min: 0, max: 1 },
         level_before: 1,
         objection: |_, level| {
             (level < 1).then(|| LevelConflict::Final("Groups of KIP-848 are always served.".to_owned()))
@@ -75,30 +75,30 @@ pub static FEATURES: &[Feature] = &[
     },
     Feature {
         name: SHARE_VERSION,
-        supported: Levels(0, DEAD_LETTERS),
-        supported_before: Levels(0, 0),
+        supported: Levels { min: 0, max: DEAD_LETTERS },
+        supported_before: Levels { min: 0, max: 0 },
         level_before: 0,
         objection: |image, level| if level < DEAD_LETTERS { dead_letters(image) } else { None },
     },
     Feature {
         name: TIERED_VERSION,
-        supported: Levels(0, 1),
-        supported_before: Levels(0, 0),
+        supported: Levels { min: 0, max: 1 },
+        supported_before: Levels { min: 0, max: 0 },
         level_before: 0,
         objection: |image, level| if level < 1 { remote_records(image) } else { None },
     },
     // Clients read it: from level 2 on, each transaction has its own epoch (KIP-890).
     Feature {
         name: TRANSACTION_VERSION,
-        supported: Levels(0, 2),
-        supported_before: Levels(0, 0),
+        supported: Levels { min: 0, max: 2 },
+        supported_before: Levels { min: 0, max: 0 },
         level_before: 0,
         objection: |_, _| None,
     },
     Feature {
         name: KETCD_VERSION,
-        supported: Levels(1, 2),
-        supported_before: Levels(1, 1),
+        supported: Levels { min: 1, max: 2 },
+        supported_before: Levels { min: 1, max: 1 },
         level_before: 1,
         objection: |image, level| {
             if level < STRAY_LOGS {
@@ -122,7 +122,7 @@ pub fn supported() -> BTreeMap<String, Levels> {
 
 /// The levels of a new cluster.
 pub fn newest() -> BTreeMap<String, i16> {
-    FEATURES.iter().map(|feature| (feature.name.to_owned(), feature.supported.1)).collect()
+    FEATURES.iter().map(|feature| (feature.name.to_owned(), feature.supported.max)).collect()
 }
 
 /// The levels in the cluster's record.
@@ -159,7 +159,7 @@ impl ClusterValue {
 pub fn check_finalized(levels: &BTreeMap<String, i16>) -> Result<(), MetadataError> {
     for (name, &finalized) in levels {
         // Level 0 is a cluster without the feature.
-        let supported = find(name).map_or(Levels(0, 0), |feature| feature.supported);
+        let supported = find(name).map_or(Levels { min: 0, max: 0 }, |feature| feature.supported);
         if !supported.contains(finalized) {
             return Err(MetadataError::UnsupportedFeature { feature: name.clone(), finalized, supported });
         }
@@ -353,17 +353,22 @@ mod tests {
 
     #[test]
     fn a_level_is_finalized_only_if_every_registered_broker_supports_it() {
-        let both = Some(Levels(1, 2));
+        let both = Some(Levels { min: 1, max: 2 });
         assert_eq!(refusal(&image(1, &[both, both]), KETCD_VERSION, 2, Direction::Upgrade), None);
         let earlier = refusal(&image(1, &[both, None]), KETCD_VERSION, 2, Direction::Upgrade);
         assert_eq!(earlier.as_deref(), Some("Broker 2 supports 1."));
-        let later = refusal(&image(2, &[both, Some(Levels(2, 3))]), KETCD_VERSION, 1, Direction::Downgrade);
+        let later = refusal(
+            &image(2, &[both, Some(Levels { min: 2, max: 3 })]),
+            KETCD_VERSION,
+            1,
+            Direction::Downgrade,
+        );
         assert_eq!(later.as_deref(), Some("Broker 2 supports 2 to 3."));
     }
 
     #[test]
     fn level_changes_only_in_the_requested_direction() {
-        let at = |level| image(level, &[Some(Levels(1, 2))]);
+        let at = |level| image(level, &[Some(Levels { min: 1, max: 2 })]);
         assert!(refusal(&at(2), KETCD_VERSION, 1, Direction::Upgrade).is_some());
         assert!(refusal(&at(1), KETCD_VERSION, 2, Direction::Downgrade).is_some());
         assert_eq!(refusal(&at(2), KETCD_VERSION, 1, Direction::Downgrade), None);
@@ -372,7 +377,7 @@ mod tests {
 
     #[test]
     fn level_of_versions_without_transactions_needs_unsafe_downgrade_after_transactions() {
-        let mut image = image(2, &[Some(Levels(1, 2))]);
+        let mut image = image(2, &[Some(Levels { min: 1, max: 2 })]);
         assert_eq!(refusal(&image, KETCD_VERSION, 1, Direction::Downgrade), None);
         let id = TopicId::new(uuid::Uuid::from_u128(1)).unwrap();
         let name = TopicName::new("__transaction_state").unwrap();
@@ -390,7 +395,7 @@ mod tests {
 
     #[test]
     fn broker_of_an_earlier_version_is_found_by_its_features() {
-        let image = image(1, &[Some(Levels(1, 2)), None]);
+        let image = image(1, &[Some(Levels { min: 1, max: 2 }), None]);
         assert_eq!(image.broker_without(KETCD_VERSION), Some(BrokerId(2)));
         assert_eq!(image.broker_without(TRANSACTION_VERSION), Some(BrokerId(1)));
     }

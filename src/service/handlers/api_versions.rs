@@ -48,9 +48,10 @@ fn check(context: &RequestContext, request: &ApiVersions) -> Result<(), ErrorCod
 fn describe(context: &RequestContext) -> ApiVersionsResponse {
     let image = context.broker.image();
     // Clients can read a minimum level of 0 from v4 on.
-    let supported = FEATURES.iter().filter(|feature| context.version >= 4 || feature.supported.0 > 0);
-    let finalized =
-        FEATURES.iter().map(|feature| levels(feature, Levels(image.level(feature), image.level(feature))));
+    let supported = FEATURES.iter().filter(|feature| context.version >= 4 || feature.supported.min > 0);
+    let finalized = FEATURES
+        .iter()
+        .map(|feature| levels(feature, Levels { min: image.level(feature), max: image.level(feature) }));
     let apis = REGISTRY.iter().map(|it| ServedApi { key: it.key, min: it.advertised_min, max: it.max });
     ApiVersionsResponse {
         apis: apis.collect(),
@@ -63,7 +64,7 @@ fn describe(context: &RequestContext) -> ApiVersionsResponse {
 }
 
 fn levels(feature: &Feature, range: Levels) -> FeatureLevels {
-    let Levels(min, max) = range;
+    let Levels { min, max } = range;
     FeatureLevels { name: feature.name.into(), min, max }
 }
 

@@ -22,7 +22,7 @@ use crate::broker::auth::permissions::Permissions;
 use crate::broker::errors::ApiError;
 use crate::metadata::{Metadata, NewTopic};
 use crate::protocol::error::ErrorCode;
-use crate::types::BrokerId;
+use crate::types::{BrokerId, words};
 
 /// In earlier versions, a client above its mutation quota is throttled but not refused (KIP-599).
 const FIRST_VERSION_WITH_QUOTAS: i16 = 6;
@@ -61,7 +61,8 @@ impl AsyncApi for CreateTopicsRequest {
 pub(super) fn log_many<'n>(context: &RequestContext, done: &str, names: impl Iterator<Item = &'n TopicName>) {
     let names: Vec<&str> = names.map(|name| name.as_str()).collect();
     if !names.is_empty() {
-        Metadata::log_change(&context.who(), &format!("{done} {} topics: {}", names.len(), names.join(", ")));
+        let topics = words::count(names.len(), "topic");
+        Metadata::log_change(&context.who(), &format!("{done} {topics}: {}", names.join(", ")));
     }
 }
 

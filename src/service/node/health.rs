@@ -107,7 +107,7 @@ impl Serving {
     /// others.
     fn request_memory(&self) -> Option<Check> {
         let waiting = self.server.upgrade()?.waiting_for_memory();
-        let detail = format!("queued.max.request.bytes is used up, {waiting} connections wait");
+        let detail = format!("queued.max.request.bytes is used up, waiting connections: {waiting}");
         (waiting > 0).then(|| Check::warning("request memory", detail))
     }
 

@@ -16,9 +16,9 @@ use crate::telemetry::labels::CloseLabel;
 /// The limit that a new connection would exceed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum TooMany {
-    #[error("there are {max} connections, the most that max.connections allows")]
+    #[error("there are as many connections as max.connections allows ({max})")]
     InAll { max: usize },
-    #[error("there are {max} connections from this address, the most that max.connections.per.ip allows")]
+    #[error("this address has as many connections as max.connections.per.ip allows ({max})")]
     FromAddress { max: usize },
     #[error("there are too many new connections from this address for the quota connection_creation_rate")]
     New,

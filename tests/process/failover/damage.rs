@@ -124,7 +124,7 @@ async fn only_replica_with_new_disk_does_not_reuse_committed_offsets() {
     eventually("health reports both partitions", async || {
         let (code, text) = ketcd(&["cluster", "health", "-b", &bootstrap]);
         let lost = "committed records of 1 partition (t-0 from offset 0";
-        (code != 0 && text.contains(lost) && text.contains("1 partition (never-written-0) was gone"))
+        (code != 0 && text.contains(lost) && text.contains("no log for 1 partition (never-written-0)"))
             .then_some(())
             .ok_or(text)
     })

@@ -101,7 +101,7 @@ async fn replicas_of_a_broker_that_is_gone_are_replaced_where_there_is_room() {
     brokers.create_topic(1, "t", &[&[1, 3], &[3, 2]], TWO_IN_SYNC).await;
     Producer::new(&brokers.bootstrap(1), "t", 0, 100).await.send(10).await;
     brokers.kill(3);
-    until_it_shows(&brokers, 1, "cluster health", &["2 replicas of brokers that are gone"]).await;
+    until_it_shows(&brokers, 1, "cluster health", &["2 replicas cannot be moved off broker"]).await;
     eventually("3 has left the ISR", async || client::in_sync(&brokers.bootstrap(1), "t", 0).await == [1])
         .await;
 

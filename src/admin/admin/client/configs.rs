@@ -37,13 +37,24 @@ impl Cluster {
         resource: &Resource,
         changes: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
     ) -> Outcome {
-        let peer = match resource {
-            // Apache Kafka changes a broker's configuration only through that broker. ketcd also changes that of a stopped one, which
-            // may still be listed for some seconds.
-            Resource::Broker(id) if self.brokers().await?.contains(id) && self.broker(*id).await.is_ok() => {
-                self.broker(*id).await?
+        // Apache Kafka changes a broker's configuration only through that broker.
+        let Resource::Broker(id) = resource else {
+            return Ok(configs::alter(&mut self.first, resource, changes).await?);
+        };
+        if !self.brokers().await?.contains(id) {
+            return Ok(configs::alter(&mut self.first, resource, changes).await?);
+        }
+
+        let peer = match self.broker(*id).await {
+            Ok(peer) => peer,
+            // ketcd also changes that of a stopped broker, which may still be listed for some seconds.
+            Err(unreachable) => {
+                return match configs::alter(&mut self.first, resource, changes).await {
+                    Ok(()) => Ok(()),
+                    Err(refusal) => Err(Error::from(refusal)
+                        .help(format!("broker {id} was not reached: {}", unreachable.cause))),
+                };
             }
-            _ => &mut self.first,
         };
         Ok(configs::alter(peer, resource, changes).await?)
     }

@@ -96,7 +96,13 @@ pub fn report(seen: ClusterSnapshot) -> Report {
     problems.extend(of_partitions(&behind, "under-replicated", "one more failure may stop writes there"));
     for topic in metadata.topics.iter().filter(|topic| topic.error_code != 0) {
         let code = ErrorCode::from_code(topic.error_code).map_or("an unknown error", ErrorCode::name);
-        problems.push(format!("topic {}: {code}", name_of(topic)));
+        let name = name_of(topic);
+        let message = Message {
+            fact: &format!("topic {name} has the error {code}"),
+            consequence: "clients may be unable to use it",
+            repair: &format!("see `ketcd topic describe {name}`"),
+        };
+        problems.push(message.to_string());
     }
 
     Report {

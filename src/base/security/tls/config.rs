@@ -26,11 +26,11 @@ impl Side for ServerConfig {
     fn build(keys: &TlsSettings, own: Option<CertifiedKey>, trust: Option<&Store>) -> Result<Self, TlsError> {
         let builder =
             Self::builder_with_provider(provider(keys)?).with_protocol_versions(&versions(keys)?)?;
-        let own = Arc::new(SingleCertAndKey::from(own.ok_or_else(|| TlsError::missing("certificate"))?));
+        let own = Arc::new(SingleCertAndKey::from(own.ok_or(TlsError::Missing("certificate"))?));
         if keys.client_auth == ClientAuth::None {
             return Ok(builder.with_no_client_auth().with_cert_resolver(own));
         }
-        let trust = trust.ok_or_else(|| TlsError::missing("certificate to check clients with"))?;
+        let trust = trust.ok_or(TlsError::Missing("certificate to check clients with"))?;
         let mut config = builder.with_client_cert_verifier(verifier(keys, trust)?).with_cert_resolver(own);
         // A resumed session does not check the client's certificate again: it could have expired.
         config.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
@@ -72,7 +72,7 @@ fn provider(keys: &TlsSettings) -> Result<Arc<CryptoProvider>, TlsError> {
         });
     }
     if provider.cipher_suites.is_empty() {
-        Err(TlsError::missing("supported cipher suite"))
+        Err(TlsError::Missing("supported cipher suite"))
     } else {
         Ok(Arc::new(provider))
     }
@@ -83,7 +83,7 @@ fn versions(keys: &TlsSettings) -> Result<Vec<&'static SupportedProtocolVersion>
     let allowed = known.into_iter().filter(|(name, _)| keys.versions.iter().any(|allowed| allowed == name));
     let versions: Vec<_> = allowed.map(|(_, version)| version).collect();
     if versions.is_empty() {
-        Err(TlsError::missing("supported version: TLSv1.2, TLSv1.3"))
+        Err(TlsError::Missing("supported version: TLSv1.2, TLSv1.3"))
     } else {
         Ok(versions)
     }

@@ -26,20 +26,20 @@ impl Identity {
             .into_iter()
             .map(|key| Self::new(key?, purpose))
             .max_by_key(|one| one.as_ref().ok().map(rank));
-        best.unwrap_or_else(|| Err(TlsError::missing("private key"))).map_err(|error| store.named_in(error))
+        best.unwrap_or_else(|| Err(TlsError::Missing("private key"))).map_err(|error| store.named_in(error))
     }
 
     fn new(KeyAndChain { key, chain }: KeyAndChain, purpose: Purpose) -> Result<Self, TlsError> {
-        let first = chain.first().ok_or_else(|| TlsError::missing("certificate"))?;
+        let first = chain.first().ok_or(TlsError::Missing("certificate"))?;
         let key =
             any_supported_type(&key).ok().or_else(|| any_supported_type(&with_public_key(&key, first)?).ok());
         let key = key.ok_or_else(|| unusable_key(first))?;
         let normalized = Normalized::of(first);
         let public_key = ParsedCertificate::try_from(normalized.certificate())
-            .map_err(|error| TlsError(format!("the certificate cannot be used: {error}")))?
+            .map_err(|error| TlsError::UnusableCertificate { cause: error.to_string() })?
             .subject_public_key_info();
         if key.public_key().is_some_and(|of_key| of_key != public_key) {
-            return Err(TlsError("the private key does not belong to the first certificate".to_owned()));
+            return Err(TlsError::KeyOfOtherCertificate);
         }
         Ok(Self { summary: Summary::of(&chain, purpose), key: CertifiedKey::new(chain, key) })
     }
@@ -65,9 +65,5 @@ fn unusable_key(certificate: &CertificateDer<'_>) -> TlsError {
     let algorithm = certificate::parse(certificate).and_then(|certificate| {
         Any::encode_from(&certificate.tbs_certificate().subject_public_key_info().algorithm).ok()
     });
-    let name = algorithms::name(algorithm.as_ref().map_or(&[], Any::value));
-    TlsError(format!(
-        "the private key ({name}) is not supported, is damaged or is not the certificate's; {}",
-        algorithms::SUPPORTED
-    ))
+    TlsError::UnusableKey { algorithm: algorithms::name(algorithm.as_ref().map_or(&[], Any::value)) }
 }

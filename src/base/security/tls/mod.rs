@@ -9,6 +9,7 @@
 mod algorithms;
 mod certificate;
 mod config;
+mod error;
 pub mod handshake;
 mod identity;
 mod normalized;
@@ -16,9 +17,10 @@ mod reload;
 mod store;
 mod verifier;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 pub use certificate::Summary;
+pub use error::TlsError;
 pub use reload::Tls;
 
 use super::Secret;
@@ -106,29 +108,6 @@ impl TlsSettings {
             },
             ..Self::default()
         }
-    }
-}
-
-/// Why TLS settings are not usable.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct TlsError(String);
-
-impl TlsError {
-    /// A store or the settings lack something.
-    fn missing(what: &str) -> Self {
-        Self(format!("there is no {what}"))
-    }
-
-    /// Names the file.
-    fn in_file(self, path: &Path) -> Self {
-        Self(format!("{}: {self}", path.display()))
-    }
-}
-
-impl From<rustls::Error> for TlsError {
-    fn from(error: rustls::Error) -> Self {
-        Self(error.to_string())
     }
 }
 

@@ -59,7 +59,7 @@ impl<S: Side> Loaded<S> {
             Purpose::Client => Some("is not for clients (its extendedKeyUsage lacks clientAuth)"),
         };
         let why = certificate.why_invalid(now_ms).or_else(|| wrong_usage.map(str::to_owned))?;
-        let error = TlsError(format!("the certificate of {} {why}", certificate.subject));
+        let error = TlsError::InvalidCertificate { subject: certificate.subject.clone(), why };
         Some(self.stores.identity.as_ref()?.named_in(error))
     }
 }
@@ -111,7 +111,7 @@ impl<S: Side> Tls<S> {
 
 impl From<handshake::HandshakeFailure> for TlsError {
     fn from(failure: handshake::HandshakeFailure) -> Self {
-        Self(format!("a TLS handshake of the broker with itself would fail ({failure})"))
+        Self::HandshakeWithItself { cause: failure.to_string() }
     }
 }
 

@@ -36,7 +36,7 @@ impl Verifier {
         let peers = anchors(&trusted.peers)?;
         let anchors = authorities;
         if anchors.is_empty() && peers.is_empty() {
-            return Err(TlsError::missing("trusted certificate"));
+            return Err(TlsError::Missing("trusted certificate"));
         }
         let lists = trusted
             .revocation_lists
@@ -48,7 +48,7 @@ impl Verifier {
             anchors,
             revocation_lists: lists
                 .collect::<Result<_, _>>()
-                .map_err(|error| TlsError(format!("a revocation list is malformed: {error}")))?,
+                .map_err(|error| TlsError::malformed("a revocation list", error))?,
             certificates: [trusted.authorities, trusted.peers].concat(),
             algorithms: default_provider().signature_verification_algorithms,
             checks_name: keys.checks_name,
@@ -111,20 +111,13 @@ impl Verifier {
 fn anchors(certificates: &[CertificateDer<'_>]) -> Result<Vec<TrustAnchor<'static>>, TlsError> {
     let anchors =
         certificates.iter().map(|one| webpki::anchor_from_trusted_cert(one).map(|anchor| anchor.to_owned()));
-    anchors
-        .collect::<Result<_, _>>()
-        .map_err(|error| TlsError(format!("a certificate is malformed: {error}")))
+    anchors.collect::<Result<_, _>>().map_err(|error| TlsError::malformed("a certificate", error))
 }
 
 /// The error of rustls, which also selects the alert for the other side.
 fn refusal(error: webpki::Error) -> rustls::Error {
-    let unsupported = |what: String| {
-        let why = format!(
-            "a certificate is signed with {what}, which cannot be verified; {}",
-            algorithms::SUPPORTED
-        );
-        rustls::Error::Other(OtherError(Arc::new(TlsError(why))))
-    };
+    let unsupported =
+        |algorithm| rustls::Error::Other(OtherError(Arc::new(TlsError::UnsupportedSignature { algorithm })));
     let error = match error {
         webpki::Error::UnsupportedSignatureAlgorithmContext(context) => {
             return unsupported(algorithms::name(&context.signature_algorithm_id));

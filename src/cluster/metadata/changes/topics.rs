@@ -405,9 +405,10 @@ fn check_assignment(topic: &TopicName, assignment: &[Vec<BrokerId>]) -> Result<(
 
 /// Makes a transaction depend on this broker being the controller.
 fn controller_guard(session: &Session, now: &CurrentState<TopicValue>) -> Result<Guard, MetadataError> {
+    // ORDER: a candidacy that is read after the check may be a new one, which has not won.
+    let (lease, epoch) = session.candidacy().ok_or(MetadataError::NotController)?;
     if session.controller(&now.image).is_none() {
         return Err(MetadataError::NotController);
     }
-    let (lease, epoch) = session.candidacy().ok_or(MetadataError::NotController)?;
     Ok(Guard::CreatedAt(now.bytes(&Key::Candidate(lease)), epoch.get()))
 }

@@ -21,9 +21,8 @@ impl Connector {
         keys: &Keys,
         options: &ConnectionOptions,
     ) -> Result<(), CallError> {
-        let (Some(user), Some(password)) =
-            (&options.user, options.password.as_ref().and_then(Password::read))
-        else {
+        let password = options.password.as_ref().and_then(Password::read);
+        let Some((user, password)) = options.user.as_ref().zip(password) else {
             warn!(
                 "etcd.login.create has no effect without etcd.user and etcd.password: any client that can connect to etcd can change the cluster"
             );

@@ -43,7 +43,8 @@ pub fn import(
         // A feature that is not finalized has level 0. ketcd's own features are not Kafka's.
         let level = metadata.features.get(feature.name).copied().unwrap_or_default();
         let is_kafkas = feature.name != features::KETCD_VERSION && feature.name != "group.version";
-        is_kafkas.then(|| (feature.name.to_owned(), level.clamp(feature.supported.0, feature.supported.1)))
+        is_kafkas
+            .then(|| (feature.name.to_owned(), level.clamp(feature.supported.min, feature.supported.max)))
     }));
     let mut import = Import { backup: Backup::new(cluster, 1, now), differences: Vec::new(), check };
     for (id, topic) in &metadata.topics {

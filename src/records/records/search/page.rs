@@ -193,8 +193,8 @@ mod tests {
                 for (partition, window) in page.windows(3) {
                     for offset in window.clone() {
                         let time = log[partition as usize][offset as usize];
-                        if wanted(time)
-                            && let Some(rank) = page.rank(partition, offset, time)
+                        if let Some(rank) = page.rank(partition, offset, time)
+                            && wanted(time)
                         {
                             page.insert(rank, time, 1);
                         }

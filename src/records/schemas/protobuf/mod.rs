@@ -214,7 +214,9 @@ fn text_of(key: &MapKey) -> String {
 }
 
 fn decimal_in(message: &DynamicMessage) -> Option<BigDecimal> {
-    (message.descriptor().full_name() == DECIMAL).then_some(())?;
+    if message.descriptor().full_name() != DECIMAL {
+        return None;
+    }
     let digits = Decimal::new(message.get_field_by_name("value")?.as_bytes()?).ok()?;
     Some(BigDecimal::new(digits.into(), message.get_field_by_name("scale")?.as_i32()?.into()))
 }

@@ -37,7 +37,7 @@ fn refused_by_other() -> Problem {
     Message {
         fact: "another broker refuses this etcd, which lacks changes that it has seen",
         consequence: "retention and compaction wait",
-        repair: "`ketcd meta restore --replace` with the directories of all brokers brings the newer metadata back. `ketcd meta restore \
+        repair: "`ketcd meta restore DIR --replace` with the directories of all brokers brings the newer metadata back. `ketcd meta restore \
                  --accept` goes on without it",
     }
     .of(ProblemKind::EtcdRefusedByOther, 1)

@@ -97,7 +97,7 @@ fn problem(image: &ClusterImage, waiting: &[(PartitionId, BrokerId)]) -> Option<
     let problem = Message {
         fact: &format!("broker {broker} still recovers its log of {topic}-{index}, or does not respond"),
         consequence: "elections wait until the logs of the replicas are compared",
-        repair: "wait for it, or go on without it: `ketcd cluster elect --unclean`",
+        repair: &format!("wait for it. To go on without its records, run `ketcd cluster elect {topic} --partition {index} --unclean`"),
     }
     .of(ProblemKind::LogsNotCompared, waiting.len());
     Some(problem)

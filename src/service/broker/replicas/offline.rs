@@ -121,7 +121,7 @@ async fn largest_committed(replicas: &Replicas, replica: &Partition) -> Offset {
         largest = of_this.map(|(.., offset)| offset).fold(largest, i64::max);
         share_groups.extend(shard.listed().filter(|it| it.kind == GroupKind::Share).map(|it| it.group));
     });
-    let request = &LargestCommitted(topic, index);
+    let request = &LargestCommitted { topic, index };
     let responses = join_all(replicas.peers.others().into_iter().map(|id| async move {
         tokio::time::timeout(GROUPS_TIMEOUT, replicas.peers.ask_broker(id, request)).await.ok()?.ok()
     }));
@@ -146,14 +146,17 @@ async fn largest_committed(replicas: &Replicas, replica: &Partition) -> Offset {
 }
 
 /// Asks for the largest committed offset of a partition and for the share groups, until the coordinator has loaded its groups.
-struct LargestCommitted<'a>(&'a str, i32);
+struct LargestCommitted<'a> {
+    topic: &'a str,
+    index: i32,
+}
 
 impl BrokerRequest for LargestCommitted<'_> {
     type Response = (i64, Vec<Name>);
 
     async fn send(&self, coordinator: &mut BrokerConn) -> Result<Self::Response, ClientError> {
         loop {
-            if let Some(offset) = coordinator.largest_committed(self.0, self.1).await? {
+            if let Some(offset) = coordinator.largest_committed(self.topic, self.index).await? {
                 return Ok((offset, coordinator.share_groups().await?));
             }
             tokio::time::sleep(RETRY_AFTER).await;

@@ -96,8 +96,8 @@ impl ShareGroups {
         let FailingPartitions { count, named, first_cause } =
             self.failing_partitions(|slot| &slot.letter_failures)?;
         let problem = Message {
-            fact: &format!("the dead-letter topic of {named} cannot be written: {first_cause}"),
-            consequence: "records wait for it, and are tried again",
+            fact: &format!("dead letters of {named} cannot be written: {first_cause}"),
+            consequence: "their records wait, and are tried again",
             repair: "remove the cause. To give the records up, unset errors.deadletterqueue.topic.name of the group",
         }
         .of(ProblemKind::DeadLettersNotWritten, count);

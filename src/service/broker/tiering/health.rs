@@ -137,7 +137,7 @@ fn not_restored(cx: &BrokerContext, image: &ClusterImage) -> Option<Problem> {
 
     let problem = Message {
         fact: &format!(
-            "the backup of {} cannot be read: {error}",
+            "no backup can be read for {}: {error}",
             count_with_first(count, "partition", first.name())
         ),
         consequence: "such a partition is not served until it has its backup",
@@ -234,7 +234,7 @@ fn many_remote_segments(led: &[Led]) -> Option<Problem> {
 
     let partitions = count_with_first(count, "partition", first);
     let problem = Message {
-        fact: &format!("the manifest of {partitions} lists {REMOTE_SEGMENTS_MAX} or more remote segments"),
+        fact: &format!("{REMOTE_SEGMENTS_MAX} or more remote segments are listed for {partitions}"),
         consequence: "each new leader loads the list of all of them",
         repair: "raise segment.bytes and segment.ms, or lower the retention",
     }

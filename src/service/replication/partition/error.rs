@@ -44,7 +44,9 @@ pub enum PartitionError {
         current: LeaderEpoch,
     },
     /// acks=all with fewer in-sync replicas than `min.insync.replicas`.
-    #[error("{partition} has {isr_size} in-sync replicas, fewer than min.insync.replicas = {required}")]
+    #[error(
+        "{partition} has too few in-sync replicas: {isr_size}, fewer than min.insync.replicas = {required}"
+    )]
     NotEnoughReplicas {
         partition: TopicPartition,
         isr_size: usize,

@@ -34,7 +34,7 @@ pub enum ReassignmentError {
     },
     /// Too few in-sync replicas would remain (rule U4).
     #[error(
-        "{stay} in-sync replicas would stay, min.insync.replicas is {required}: wait until more are in sync"
+        "too few in-sync replicas would stay ({stay}), min.insync.replicas is {required}: wait until more are in sync"
     )]
     TooFewInSync {
         /// The number that would remain.

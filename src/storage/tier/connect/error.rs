@@ -3,6 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
+use super::SetupWarning;
+
 #[derive(Debug, thiserror::Error)]
 pub enum SetupError {
     #[error("remote.storage.url is not set")]
@@ -25,6 +27,25 @@ pub enum SetupError {
     /// What the builder of the cloud's client says.
     #[error("{cause}")]
     Client { cause: String },
+}
+
+/// Why the client of a cloud cannot be built. The library's errors may have secrets, so these become [`SetupError::Client`] without them.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum BuildError {
+    #[error(transparent)]
+    Setup(#[from] SetupError),
+    #[error("{}", SetupWarning::RoleNotAssumed)]
+    RoleNotAssumed,
+    #[error("the access key id, session token or region has a space or a special character")]
+    InvalidCharacter,
+    #[error(
+        "name the storage account: account_name in remote.storage.credentials.file, or the variable AZURE_STORAGE_ACCOUNT_NAME"
+    )]
+    NoAccount,
+    #[error("{credentials} cannot be used: {cause}")]
+    UnusableCredentials { credentials: &'static str, cause: String },
+    #[error("the client cannot be built")]
+    Builder(#[from] object_store::Error),
 }
 
 /// What is wrong with a file of credentials.

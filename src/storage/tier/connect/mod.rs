@@ -24,7 +24,7 @@ use object_store::prefix::PrefixStore;
 use object_store::{BackoffConfig, ClientOptions, ObjectStore, RetryConfig};
 
 use self::credentials::Entries;
-use self::error::{CredentialsError, SetupError};
+use self::error::{BuildError, CredentialsError, SetupError};
 use self::lifecycle::LifecycleReader;
 pub use self::warning::SetupWarning;
 use crate::config::StoreConfig;
@@ -113,7 +113,7 @@ pub fn connect(config: &StoreConfig, checksums: &Checksums) -> Result<Connection
         warnings: Vec::new(),
     };
     cloud.read_credentials()?;
-    build(&cloud).map_err(|error| SetupError::Client { cause: shown(cause(&*error), &cloud.secrets()) })
+    build(&cloud).map_err(|error| SetupError::Client { cause: shown(cause(&error), &cloud.secrets()) })
 }
 
 /// The folder is not created: if a volume is not mounted, records must not go to the disk below it.
@@ -133,7 +133,7 @@ fn environment(prefix: &str) -> Entries {
     credentials::of_environment(&env, prefix)
 }
 
-type Built = Result<Connection, Box<dyn Error>>;
+type Built = Result<Connection, BuildError>;
 
 /// What the clients of all clouds are built from.
 struct Cloud<'a> {
@@ -195,10 +195,11 @@ impl Cloud<'_> {
     /// For the clouds to which `object_store` sends no checksums.
     fn connection_without_checksums(
         &self,
-        credentials: &str,
+        credentials: &'static str,
         built: object_store::Result<impl ObjectStore + MultipartStore>,
     ) -> Built {
-        let bucket = built.map_err(|error| format!("{credentials} cannot be used: {}", cause(&error)))?;
+        let bucket =
+            built.map_err(|error| BuildError::UnusableCredentials { credentials, cause: cause(&error) })?;
         let mut connection = self.connection(bucket);
         connection.warnings.push(SetupWarning::NoChecksums);
         Ok(connection)
@@ -269,17 +270,13 @@ fn s3(cloud: &Cloud<'_>) -> Built {
     let are_given = (has(AccessKeyId) && has(SecretAccessKey)) || (has(WebIdentityTokenFile) && has(RoleArn));
     let ignores_role = has(RoleArn) && (has(AccessKeyId) || !has(WebIdentityTokenFile));
     if let Err(error) = cloud.require_credentials(are_given, "aws_access_key_id and aws_secret_access_key") {
-        return Err(if ignores_role {
-            SetupWarning::RoleNotAssumed.to_string().into()
-        } else {
-            error.into()
-        });
+        return Err(if ignores_role { BuildError::RoleNotAssumed } else { error.into() });
     }
 
     // These go into headers, where the crate does not expect other characters.
     let is_odd = |key| value(key).is_some_and(|text| !text.bytes().all(|byte| byte.is_ascii_graphic()));
     if is_odd(AccessKeyId) || is_odd(Token) || value(Region).is_some_and(|region| !is_name(&region)) {
-        return Err("the access key id, session token or region has a space or a special character".into());
+        return Err(BuildError::InvalidCharacter);
     }
 
     let bucket = builder.with_bucket_name(cloud.bucket).build()?;
@@ -319,8 +316,7 @@ fn azure(cloud: &Cloud<'_>) -> Built {
     let is_application = has(ClientId) && has(AuthorityId) && (has(FederatedTokenFile) || has(ClientSecret));
     cloud.require_credentials(has(AccessKey) || has(SasKey) || is_application, "account_key or sas_token")?;
     if !builder.get_config_value(&AccountName).is_some_and(|name| is_name(&name)) {
-        let places = "account_name in remote.storage.credentials.file, or the variable";
-        return Err(format!("name the storage account: {places} AZURE_STORAGE_ACCOUNT_NAME").into());
+        return Err(BuildError::NoAccount);
     }
     // Another type, which a variable can set, could choose the metadata address although there is a key.
     let builder = builder.with_credential_type("auto");

@@ -37,12 +37,12 @@ impl fmt::Display for SetupWarning {
             Self::NoChecksums => Message {
                 fact: "uploads to this kind of store have no checksum",
                 consequence: "only TLS protects them on their way",
-                repair: "use an endpoint with TLS",
+                repair: "make sure that the endpoint begins with https://. Nothing else is needed",
             },
             Self::ChecksumsRefused { cause } => Message {
                 fact: &format!("uploads have no checksum, because the store refuses them ({cause})"),
                 consequence: "only TLS protects them on their way",
-                repair: "use an endpoint with TLS",
+                repair: "make sure that the endpoint begins with https://. Nothing else is needed",
             },
         };
         message.fmt(f)

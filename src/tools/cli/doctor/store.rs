@@ -190,19 +190,20 @@ impl Probe {
         let is_listed = names.contains_key(path);
         let help =
             "tiered storage needs listings that are current: use another store, or no cache in front of it";
-        (is_listed == is_there)
-            .then_some(())
-            .ok_or_else(|| fault(format!("a listing does not show the change of {path}"), URL, help))
+        if is_listed != is_there {
+            return Err(fault(format!("a listing does not show the change of {path}"), URL, help));
+        }
+        Ok(())
     }
 
     /// Reads a part of the [`CONTENT`] that begins at `position`.
     async fn read_range(&self, path: &str, position: u64) -> Outcome {
         let read =
             self.0.get_range(path, position + 3..position + 9).await.map_err(|error| self.fault(&error))?;
-        let is_equal = CONTENT.get(3..9) == Some(&*read);
-        is_equal
-            .then_some(())
-            .ok_or_else(|| fault("the store returns other bytes than were written", URL, "use another store"))
+        if CONTENT.get(3..9) != Some(&*read) {
+            return Err(fault("the store returns other bytes than were written", URL, "use another store"));
+        }
+        Ok(())
     }
 
     async fn put_parts(&self, path: &str) -> Outcome {

@@ -98,8 +98,11 @@ pub async fn run(args: DeleteArgs) -> Outcome {
 
 /// What a deletion removes. `bytes` is `None` if the brokers have not told it.
 pub fn size_line(what: &str, partitions: usize, bytes: Option<u64>) -> String {
-    let size = bytes.map(|bytes| format!(", {} in all replicas", words::bytes(bytes)));
-    format!("{what}: {}{}", count(partitions, "partition"), size.unwrap_or_default())
+    let size = match bytes {
+        Some(bytes) => format!("{} in all replicas", words::bytes(bytes)),
+        None => "size unknown".to_owned(),
+    };
+    format!("{what}: {}, {size}", count(partitions, "partition"))
 }
 
 /// One line for each topic that these names and ids mean. A client may delete what it may not describe, so what is unknown is left out.

@@ -32,7 +32,7 @@ type Cipher = fn(key: &[u8], iv: &[u8], data: &[u8]) -> Option<Vec<u8>>;
 /// Decrypts an `EncryptedPrivateKeyInfo` of PKCS #8.
 pub fn decrypt_key(encrypted: &[u8], password: Password<'_>) -> Result<Plain, TlsError> {
     let key = EncryptedPrivateKeyInfo::from_der(encrypted)
-        .map_err(|error| TlsError(format!("the encrypted private key is malformed: {error}")))?;
+        .map_err(|error| TlsError::malformed("the encrypted private key", error))?;
     decrypt(&key.encryption_algorithm, key.encrypted_data.as_bytes(), password.text.unwrap_or_default())?
         .ok_or_else(|| password.does_not_open("the private key"))
 }
@@ -86,14 +86,14 @@ pub fn decrypt(
 }
 
 fn unsupported(algorithm: impl std::fmt::Display) -> TlsError {
-    TlsError(format!("its encryption is not supported ({algorithm}): encrypt it with AES in CBC mode"))
+    TlsError::UnsupportedEncryption { algorithm: algorithm.to_string() }
 }
 
 pub fn check_iterations(count: i64) -> Result<(), TlsError> {
     if (1..=ITERATIONS_MAX).contains(&count) {
         return Ok(());
     }
-    Err(TlsError(format!("its password is hashed {count} times; supported are 1 to {ITERATIONS_MAX}")))
+    Err(TlsError::Iterations { count, max: ITERATIONS_MAX })
 }
 
 /// A password as Java's `char[]`.
@@ -137,7 +137,7 @@ fn with_pbes2(
     if let Some(scrypt) = parameters.kdf.scrypt() {
         let factor = u128::from(scrypt.block_size) * u128::from(scrypt.parallelization);
         if !(2..=SCRYPT_COST_MAX).contains(&(u128::from(scrypt.cost_parameter) * factor)) {
-            return Err(TlsError("its password is hashed with scrypt at a cost above 64 MiB".to_owned()));
+            return Err(TlsError::ScryptCost);
         }
     }
     match parameters.decrypt(password, data) {

@@ -18,10 +18,9 @@ const DIGEST_SALT: &[u8] = b"Mighty Aphrodite";
 
 /// Reads a store. As in Java, its digest is checked only if there is a password: the certificates are not encrypted.
 pub fn entries(bytes: &[u8], password: Password<'_>) -> Result<Entries, TlsError> {
-    let damaged = || TlsError("the JKS store is damaged or incomplete".to_owned());
     let mut rest = bytes;
-    let entries = read_entries(&mut rest).ok_or_else(damaged)?;
-    let digest = rest.first_chunk::<20>().ok_or_else(damaged)?;
+    let entries = read_entries(&mut rest).ok_or(TlsError::DamagedJks)?;
+    let digest = rest.first_chunk::<20>().ok_or(TlsError::DamagedJks)?;
     if let Some(text) = password.text {
         let (list, _) = bytes.split_at(bytes.len() - rest.len());
         let expected = Sha1::new().chain_update(&*encryption::utf_16(text)).chain_update(DIGEST_SALT);

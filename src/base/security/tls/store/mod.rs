@@ -104,10 +104,12 @@ impl<'a> Password<'a> {
 
     /// The error if this password does not open `what`.
     fn does_not_open(self, what: &str) -> TlsError {
-        TlsError(match self.text {
-            Some(_) => format!("{} is not the password of {what}, or the file is damaged", self.setting),
-            None => format!("{what} is encrypted: set {}", self.setting),
-        })
+        let what = what.to_owned();
+        let setting = self.setting.to_owned();
+        match self.text {
+            Some(_) => TlsError::WrongPassword { what, setting },
+            None => TlsError::NoPassword { what, setting },
+        }
     }
 }
 
@@ -179,12 +181,9 @@ impl Content {
         if bytes.starts_with(&jks::MAGIC) {
             Ok(Self::Jks(bytes.into()))
         } else if bytes.starts_with(&JCEKS_MAGIC) {
-            let convert =
-                "keytool -importkeystore -srckeystore FILE -destkeystore FILE.p12 -deststoretype PKCS12";
-            Err(TlsError(format!("JCEKS stores are not supported. Convert it: {convert}")))
+            Err(TlsError::Jceks)
         } else if certificate::parse(&bytes.as_slice().into()).is_some() {
-            let convert = "openssl x509 -inform DER -in FILE -out FILE.pem";
-            Err(TlsError(format!("a certificate in DER encoding is not a store. Convert it: {convert}")))
+            Err(TlsError::DerCertificate)
         } else if bytes.starts_with(&[0x30]) && !bytes.windows(BEGIN.len()).any(|part| part == BEGIN) {
             // The tag of a DER sequence is also the digit 0, with which a comment in a PEM file may start.
             Ok(Self::Pkcs12(bytes.into()))
@@ -195,11 +194,11 @@ impl Content {
 }
 
 fn read_file(path: &Path) -> Result<Vec<u8>, TlsError> {
-    sys::files::read::small(path, FILE_BYTES_MAX).map_err(|error| TlsError(error.to_string()).in_file(path))
+    sys::files::read::small(path, FILE_BYTES_MAX)
+        .map_err(|error| TlsError::Unreadable { cause: error.to_string() }.in_file(path))
 }
 
 /// The texts between certificates may have any encoding.
 fn pem_text(bytes: Vec<u8>) -> Result<String, TlsError> {
-    sys::files::text_file::decode_or_latin_1(bytes)
-        .map_err(|_| TlsError("it is not a PEM, PKCS12 or JKS file".to_owned()))
+    sys::files::text_file::decode_or_latin_1(bytes).map_err(|_| TlsError::UnknownFormat)
 }

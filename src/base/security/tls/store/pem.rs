@@ -18,7 +18,7 @@ pub fn key_and_chain(text: &str, password: Password<'_>) -> Result<KeyAndChain, 
     let key = match (PrivateKeyDer::from_pem_slice(plain.reveal().as_bytes()), encrypted_key) {
         (Ok(key), _) => key,
         (Err(_), Some(body)) => decrypt(body, password)?,
-        (Err(_), None) => return Err(TlsError::missing("private key")),
+        (Err(_), None) => return Err(TlsError::Missing("private key")),
     };
     Ok(KeyAndChain { key, chain })
 }
@@ -27,20 +27,18 @@ pub fn key_and_chain(text: &str, password: Password<'_>) -> Result<KeyAndChain, 
 pub fn trusted(text: &str) -> Result<Trusted, TlsError> {
     // Such a certificate comes with uses that OpenSSL allows or rejects, which would be ignored here.
     if text.contains("BEGIN TRUSTED CERTIFICATE") {
-        let convert = "openssl x509 -in FILE -out FILE.pem";
-        return Err(TlsError(format!("TRUSTED CERTIFICATE is not supported. Convert each: {convert}")));
+        return Err(TlsError::TrustedCertificate);
     }
     let plain = Sections::of(text).plain;
     let lists = CertificateRevocationListDer::pem_slice_iter(plain.reveal().as_bytes());
-    let revocation_lists = lists
-        .collect::<Result<_, _>>()
-        .map_err(|error| TlsError(format!("a revocation list is malformed: {error}")));
+    let revocation_lists =
+        lists.collect::<Result<_, _>>().map_err(|error| TlsError::malformed("a revocation list", error));
     Ok(Trusted { authorities: certificates(&plain)?, peers: Vec::new(), revocation_lists: revocation_lists? })
 }
 
 fn certificates(text: &Secret) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let all = CertificateDer::pem_slice_iter(text.reveal().as_bytes()).collect::<Result<_, _>>();
-    all.map_err(|error| TlsError(format!("a certificate is malformed: {error}")))
+    all.map_err(|error| TlsError::malformed("a certificate", error))
 }
 
 /// A PEM text, split into what rustls can read and what it cannot.
@@ -73,7 +71,7 @@ impl<'a> Sections<'a> {
 }
 
 fn decrypt(body: &str, password: Password<'_>) -> Result<PrivateKeyDer<'static>, TlsError> {
-    let malformed = || TlsError("the encrypted private key is malformed".to_owned());
+    let malformed = || TlsError::MalformedEncryptedKey;
     let decode = |words: std::str::SplitWhitespace<'_>| {
         STANDARD.decode(words.collect::<String>()).map_err(|_| malformed())
     };

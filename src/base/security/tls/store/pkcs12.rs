@@ -38,7 +38,7 @@ pub fn entries(bytes: &[u8], password: Password<'_>) -> Result<Entries, TlsError
 }
 
 fn malformed(error: der::Error) -> TlsError {
-    TlsError(format!("it is not a PKCS12 store in DER encoding, or it is damaged ({error})"))
+    TlsError::DamagedPkcs12 { cause: error.to_string() }
 }
 
 fn has_mac(content: &[u8], mac: &MacData, password: &str) -> Result<bool, TlsError> {
@@ -49,7 +49,7 @@ fn has_mac(content: &[u8], mac: &MacData, password: &str) -> Result<bool, TlsErr
         rfc5912::ID_SHA_256 => verify_mac::<sha2::Sha256>,
         rfc5912::ID_SHA_384 => verify_mac::<sha2::Sha384>,
         rfc5912::ID_SHA_512 => verify_mac::<sha2::Sha512>,
-        other => return Err(TlsError(format!("the MAC algorithm {other} of the store is not supported"))),
+        other => return Err(TlsError::UnsupportedMac { algorithm: other.to_string() }),
     };
     Ok(verify(content, mac, &encryption::pkcs12_password(password)).is_some())
 }

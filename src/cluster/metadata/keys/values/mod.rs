@@ -40,18 +40,35 @@ pub struct Endpoint {
 
 /// A range of levels of a feature, both ends included. `[1,2]` in JSON.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Levels(pub i16, pub i16);
+#[serde(from = "[i16; 2]", into = "[i16; 2]")]
+pub struct Levels {
+    pub min: i16,
+    pub max: i16,
+}
 
 impl Levels {
     /// Whether `level` is one of them.
     pub const fn contains(self, level: i16) -> bool {
-        self.0 <= level && level <= self.1
+        self.min <= level && level <= self.max
+    }
+}
+
+impl From<[i16; 2]> for Levels {
+    fn from([min, max]: [i16; 2]) -> Self {
+        Self { min, max }
+    }
+}
+
+impl From<Levels> for [i16; 2] {
+    fn from(levels: Levels) -> Self {
+        [levels.min, levels.max]
     }
 }
 
 impl fmt::Display for Levels {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.0 == self.1 { write!(f, "{}", self.0) } else { write!(f, "{} to {}", self.0, self.1) }
+        let Self { min, max } = self;
+        if min == max { write!(f, "{min}") } else { write!(f, "{min} to {max}") }
     }
 }
 

@@ -106,7 +106,7 @@ impl ShareGroup {
             Some(_) => Ok(()),
             None if request.epoch != JOINS => Err(unknown_member(&request.member, &self.group)),
             None if self.members.len() >= max => {
-                let message = format!("the group has {max} members, as many as group.share.max.size allows");
+                let message = format!("the group has as many members as group.share.max.size allows ({max})");
                 Err(Refused::new(ErrorCode::GroupMaxSizeReached, message))
             }
             None if self.must_stay_empty() => Err(Refused::new(

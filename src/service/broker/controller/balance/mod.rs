@@ -156,7 +156,7 @@ fn not_replaced(gone: &BTreeMap<BrokerId, usize>) -> Option<Problem> {
 
     let problem = Message {
         fact: &format!(
-            "{} of brokers that are gone, such as broker {first}, cannot be replaced. Either the partition has no leader, or no other \
+            "{} cannot be moved off broker {first}, or off another broker that is gone. Either the partition has no leader, or no other \
              broker is left or has room (replica.replacement.disk.percent)",
             count(replicas, "replica")
         ),

@@ -302,15 +302,18 @@ impl Waiting {
             (offline, _) => format!("start the missing brokers ({})", list(offline)),
         };
         let without_them = if topic.partition(*index).is_some() {
-            "`ketcd cluster elect --unclean` goes on without them"
+            "To go on without them, run `ketcd cluster elect --unclean`"
         } else {
-            "`ketcd cluster drain BROKER --replicas` and `ketcd cluster unregister BROKER` go on without one"
+            "To go on without a broker, run `ketcd cluster drain BROKER --replicas` and `ketcd cluster unregister BROKER`"
         };
 
         let problem = Message {
             fact: "etcd was restored from a backup",
             consequence: &format!("{named} must wait until the logs are compared"),
-            repair: &format!("{repair}. `ketcd meta restore` brings newer metadata back. {without_them}, at the price of the records that only they have"),
+            repair: &format!(
+                "{repair}. `ketcd meta restore DIR --replace` brings newer metadata back. {without_them}. That gives up the records that \
+                 no other broker has"
+            ),
         }
         .of(ProblemKind::EtcdRolledBack, self.partitions.len());
         Some(problem)

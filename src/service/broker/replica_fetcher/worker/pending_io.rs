@@ -108,7 +108,7 @@ impl Worker {
 
         let is_final = matches!(failure, FetchFailure::CommittedDataMissing { .. });
         let repair = if is_final {
-            "copy its directory to keep the records that the leader lacks, then restart this broker"
+            "copy this replica's directory to keep the records that the leader lacks, then restart this broker"
         } else {
             "see the problems of that broker. The fetch is tried again"
         };

@@ -65,7 +65,7 @@ pub(super) fn of_logs(failing: &[FailingLog]) -> impl Iterator<Item = Problem> {
         let problem = Message {
             fact: &format!("{named} cannot be {what} ({cause})"),
             consequence: "such a replica takes no records, and is tried again each second",
-            repair: "remove the cause",
+            repair: "remove the cause. Check the owner of the files, and the free inodes with `df -i`",
         }
         .of(kind, logs.len());
         Some(problem)

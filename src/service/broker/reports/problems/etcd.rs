@@ -7,7 +7,7 @@ use crate::broker::election::after_restore::is_newer_than_etcd;
 use crate::broker::reports::Reports;
 use crate::client::reports::{Message, Problem, ProblemKind};
 use crate::metadata::keys::Key;
-use crate::metadata::{EtcdDatabase, SessionState};
+use crate::metadata::{EtcdDatabase, RESTORE_HINT, SessionState};
 use crate::types::words::{count, count_with_first};
 
 impl Reports {
@@ -58,8 +58,8 @@ fn unreachable(session: &SessionState, outage: Duration) -> Problem {
     let mut consequence = "produce and fetch go on. Changes and failovers wait until etcd is back";
     if session.fenced {
         fact += ", longer than this broker's session";
-        consequence = "brokers that reach etcd take over. If none does, produce with acks=all and fetch go on, and acks=0 and 1 follow \
-                       etcd.outage.acks1. Changes and failovers wait until etcd is back";
+        consequence = "brokers that reach etcd take over. If none does, fetch and produce with acks=all go on. Writes with acks=0 or 1 \
+                       to replicated partitions fail, unless etcd.outage.acks1=serve. Changes and failovers wait until etcd is back";
     }
 
     let repair = "check etcd and this broker's link to it: `etcdctl endpoint status --cluster`";
@@ -69,7 +69,9 @@ fn unreachable(session: &SessionState, outage: Duration) -> Problem {
 fn fenced(session: &SessionState, database: &EtcdDatabase) -> Problem {
     let repair = match &session.why {
         Some(why) => format!("it cannot register: {why}"),
-        None if database.is_full => "it cannot register while etcd is full".to_owned(),
+        None if database.is_full => {
+            "it cannot register while etcd is full, so make room there first".to_owned()
+        }
         None => "it registers again by itself".to_owned(),
     };
     Message {
@@ -83,8 +85,8 @@ fn fenced(session: &SessionState, database: &EtcdDatabase) -> Problem {
 fn full_database(database: &EtcdDatabase) -> Option<Problem> {
     let size = database.size_bytes;
     let repair = format!(
-        "raise --quota-backend-bytes, or run `etcdctl compact {} --physical` and, for each member, `etcdctl defrag`. Take the leader \
-         last, after etcdctl move-leader",
+        "raise --quota-backend-bytes. Or run `etcdctl compact {} --physical`, and `etcdctl defrag` for each member. Take the leader \
+         last, after `etcdctl move-leader`",
         database.revision
     );
 
@@ -144,7 +146,7 @@ fn rolled_back(replicas: usize) -> Option<Problem> {
             count(replicas, "replica")
         ),
         consequence: "such a replica is not served",
-        repair: "`ketcd meta restore` brings the newer metadata back, or accepts the older, as etcd.accept.rollback=true does",
+        repair: RESTORE_HINT,
     }
     .of(ProblemKind::EtcdRolledBack, replicas);
     Some(problem)

@@ -54,7 +54,9 @@ impl Reports {
         let partitions = count_with_first(damaged.len(), "partition", damaged.first()?.name());
 
         let problem = Message {
-            fact: &format!("the log of {partitions} is damaged, and no other replica has its records"),
+            fact: &format!(
+                "this broker has found damage in {partitions}, and no other replica has the records"
+            ),
             consequence: "such a partition is not served",
             repair: "stop the broker, and run `ketcd log repair` on the log's directory",
         }
@@ -99,7 +101,7 @@ fn lost_records(led: &[Arc<Partition>]) -> Option<Problem> {
     let lost: Vec<_> = lost.filter(|(_, missing)| !missing.is_empty()).collect();
     let (name, missing) = lost.first()?;
 
-    let first = format!("{name} from offset {} to at least before {}", missing.from, missing.to);
+    let first = format!("{name} from offset {} to {} or later", missing.from, missing.to.get() - 1);
     let message = Message {
         fact: &format!("committed records of {} are lost", count_with_first(lost.len(), "partition", first)),
         consequence: "consumers skip these offsets",
@@ -114,8 +116,8 @@ fn lost_logs(led: &[Arc<Partition>]) -> Option<Problem> {
     let partitions = count_with_first(gone.len(), "partition", gone.first()?.name());
 
     let problem = Message {
-        fact: &format!("the log of {partitions} was gone, and no other replica has its records"),
-        consequence: "if it had any, they are lost",
+        fact: &format!("this broker has found no log for {partitions}, and no other replica has one"),
+        consequence: "any records that were there are lost",
         repair: "produce them again from their source, if you can",
     }
     .of(ProblemKind::LostLogs, gone.len());
@@ -127,7 +129,7 @@ fn stray_logs(strays: &[Stray]) -> Option<Problem> {
     let size = words::bytes(strays.iter().map(|stray| stray.size_bytes).sum());
 
     let problem = Message {
-        fact: &format!("it has {logs} of {size}. A stray has no topic in etcd, or has lost an election"),
+        fact: &format!("this broker has {logs} of {size}. A stray has no topic in etcd, or has lost an election"),
         consequence: "it is kept and not served. After a restore, no topic of its name is auto-created",
         repair: "`ketcd topic strays` shows how to adopt or delete it. If a restore has left a file ketcd-metadata.REVISION in the first \
                  log directory, `ketcd meta restore FILE --replace` undoes that restore",
@@ -138,7 +140,7 @@ fn stray_logs(strays: &[Stray]) -> Option<Problem> {
 
 fn damaged_records(damaged: &[DamagedLog]) -> Option<Problem> {
     let DamagedLog { partition, from, until, reason, .. } = damaged.first()?;
-    let first = format!("{partition} from offset {from} to {until}");
+    let first = format!("{partition} from offset {from} to before {until}");
 
     let problem = Message {
         fact: &format!("records of {} are damaged: {reason}", count_with_first(damaged.len(), "partition", first)),

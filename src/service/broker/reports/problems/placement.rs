@@ -16,7 +16,7 @@ impl Reports {
         let problem = Message {
             fact: &format!("replicas of {partitions} share a zone (broker.rack) although another zone has none"),
             consequence: "the failure of one zone can stop writes",
-            repair: "what the controller has moved by itself moves back. Spread the others with `ketcd cluster rebalance`",
+            repair: "run `ketcd cluster rebalance`. Replicas that the controller has moved off an offline broker return by themselves",
         }
         .of(ProblemKind::ReplicasShareRack, count);
         Some(problem)
