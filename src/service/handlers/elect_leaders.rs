@@ -27,6 +27,7 @@ impl AsyncApi for ElectLeadersRequest {
             1 => ElectionKind::Unclean,
             _ => return ElectLeadersResponse::default().with_error_code(ErrorCode::InvalidRequest.code()),
         };
+
         let allowed = access.cluster(Operation::Alter);
         let all = self.topic_partitions.is_none();
         let requests = match &self.topic_partitions {
@@ -44,12 +45,14 @@ impl AsyncApi for ElectLeadersRequest {
                 named.collect::<std::collections::BTreeSet<_>>().into_iter().collect()
             }
         };
+
         let outcomes = match allowed {
             Ok(()) => {
                 context.broker.admin.elect(kind, &requests, timeout(self.timeout_ms), &context.who()).await
             }
             Err(code) => vec![Err(code.into()); requests.len()],
         };
+
         let mut topics: BTreeMap<Arc<str>, Vec<PartitionResult>> = BTreeMap::new();
         for (ask, outcome) in requests.into_iter().zip(outcomes) {
             if all && outcome.as_ref().is_err_and(|error| error.code == ErrorCode::ElectionNotNeeded) {
@@ -63,6 +66,7 @@ impl AsyncApi for ElectLeadersRequest {
                 .with_topic(WireTopicName(text(topic)))
                 .with_partition_result(results)
         });
+
         let response = ElectLeadersResponse::default().with_replica_election_results(results.collect());
         match allowed {
             Err(code) if context.version >= 1 => response.with_error_code(code.code()),

@@ -46,6 +46,7 @@ async fn ask(broker: &Broker, access: &Access, version: i16, mut fetch: Fetch) -
     let has_ids = version >= FIRST_VERSION_WITH_TOPIC_IDS;
     let image = broker.image();
     let allowed = access.group(Operation::Describe, &fetch.group);
+
     let mut refused = Vec::new();
     if allowed.is_ok()
         && let Some(topics) = &mut fetch.topics
@@ -59,6 +60,7 @@ async fn ask(broker: &Broker, access: &Access, version: i16, mut fetch: Fetch) -
         let unknown = topics.extract_if(.., is_unknown);
         refused.extend(unknown.map(|topic| topic.refused(ErrorCode::UnknownTopicId)));
     }
+
     // v1 has no field for an error of the group.
     let asked = if version < 2 { fetch.topics.clone() } else { None };
     let group = fetch.group.clone();
@@ -68,11 +70,13 @@ async fn ask(broker: &Broker, access: &Access, version: i16, mut fetch: Fetch) -
     };
     let fetched = fetched.await;
     let mut fetched = fetched.unwrap_or_else(|error| FetchedGroup { group, error, ..Default::default() });
+
     let error = fetched.error;
     if error != ErrorCode::None {
         fetched.topics = asked.into_iter().flatten().map(|topic| topic.refused(error)).collect();
         return fetched;
     }
+
     if has_ids {
         // All offsets were requested, and some are for a topic that does not exist.
         fetched.topics.retain(|topic| topic.id != TopicId::ZERO);

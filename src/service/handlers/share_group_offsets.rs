@@ -97,6 +97,7 @@ async fn describe(
     let broker = &context.broker;
     let group = &asked.group;
     check(context, access, Operation::Describe, group)?;
+
     let initialized = broker.coordinators.group.ask(group, InitializedPartitions(group.clone())).await?;
     let image = broker.image();
     let all = || {
@@ -106,6 +107,7 @@ async fn describe(
         let seen = named.filter(|(name, _)| access.sees_topic(name));
         seen.map(|(name, indexes)| (Name::from(name), indexes.iter().copied().collect())).collect()
     };
+
     let mut topics = Vec::new();
     for (name, indexes) in asked.topics.unwrap_or_else(all) {
         let allowed = access.topic(Operation::Describe, &name);
@@ -117,6 +119,7 @@ async fn describe(
             |index| StartOffset { index, error: allowed.err().unwrap_or_default(), ..StartOffset::default() };
         topics.push(OffsetsOfTopic { name, id, partitions: indexes.into_iter().map(unread).collect() });
     }
+
     look_up(broker, group, &initialized, &mut topics).await;
     Ok(topics)
 }
@@ -135,8 +138,10 @@ async fn look_up(broker: &Broker, group: &Name, initialized: &Partitions, topics
             }
         }
     }
+
     let summaries = broker.share_groups.ask_share_coordinators(group, &questions).await;
     let ranges = broker.coordinators.ranges(&partitions).await;
+
     for (((partition, place), summary), (topic, _)) in places.into_iter().zip(summaries).zip(questions) {
         place.offset = summary.start_offset;
         place.leader_epoch = summary.leader_epoch;

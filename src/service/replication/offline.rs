@@ -183,6 +183,7 @@ fn without_log(
     let others = || members().map(|entry| entry.id).filter(|id| *id != me.id && state.replicas.contains(id));
     let accepts_leadership = |id: &BrokerId| election::accepts_leadership(image, *id);
     let next = if is_last_known { others().find(accepts_leadership) } else { None };
+
     let change = next.and_then(|next| {
         let preconditions = [Precondition::BrokerEpochCurrent(me)].into_iter();
         let preconditions = preconditions.chain(members::lost(image, members()));
@@ -195,6 +196,7 @@ fn without_log(
             value.why = format!("broker {} withdraws its replica: {}", me.id, OfflineReason::Gone.reason());
         })
     });
+
     match change {
         Some(change) => Decision::Write(Box::new(change)),
         None if rules.unclean || (is_last_known && others().next().is_none()) => {

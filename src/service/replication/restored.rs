@@ -83,12 +83,14 @@ pub fn elect(at: PartitionRef<'_>, rules: ElectionRules, logs: &ComparedLogs) ->
     {
         return None;
     }
+
     let is_compared = |id: &BrokerId, log: &ComparedLog| {
         (state.replicas.contains(id) || (log.exists() && !mutated(Mutation::E17OnlyAssigned)))
             && (log.may_lead || !log.exists() || !rules.unclean)
     };
     let logs: ComparedLogs =
         logs.iter().filter(|(id, log)| is_compared(id, log)).map(|(id, log)| (*id, *log)).collect();
+
     let best = logs.values().map(|log| log.extent).max()?;
     let equals =
         state.replicas.iter().chain(logs.keys()).filter_map(|id| image.brokers.get(id).zip(logs.get(id)));
@@ -96,6 +98,7 @@ pub fn elect(at: PartitionRef<'_>, rules: ElectionRules, logs: &ComparedLogs) ->
     // An offline log is the last choice. It is then treated like any last copy that is damaged or gone.
     let (live, _) = complete.min_by_key(|(live, log)| (!log.may_lead, !live.accepts_leadership()))?;
     let leader = ReplicaEntry { id: live.id, epoch: live.epoch };
+
     at.change_restored(vec![Precondition::BrokerEpochCurrent(leader)], |value| {
         let replicas = replicas_by_logs(state, &logs, leader.id);
         if replicas != state.replicas {

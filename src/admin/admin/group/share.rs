@@ -21,6 +21,7 @@ pub async fn start_offsets(cluster: &mut Cluster, group: &str) -> Outcome<(Offse
     let response = cluster.call_coordinator(Kind::Group, group, request, |response| {
         response.groups.first().map_or(0, |it| it.error.code())
     });
+
     let mut offsets = Offsets::new();
     let mut lags = Lags::new();
     for described in response.await?.groups {
@@ -37,6 +38,7 @@ pub async fn start_offsets(cluster: &mut Cluster, group: &str) -> Outcome<(Offse
             }
         }
     }
+
     Ok((offsets, lags))
 }
 

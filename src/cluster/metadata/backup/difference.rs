@@ -141,6 +141,7 @@ impl States<'_> {
         let was = self.before.topic_by_id(id);
         let is = self.after.topic_by_id(id);
         let name = &self.before.topics.get(&id).or(self.after.topics.get(&id))?.name;
+
         let undo_ends_earlier =
             |was: &UndeleteInfo| self.after.undo(id).is_none_or(|is| is.until_ms < was.until_ms);
         let (what, harm) = match (was, is) {
@@ -169,6 +170,7 @@ impl States<'_> {
             }
             _ => return None,
         };
+
         Some(Difference::new(Key::TopicById(id), format!("topic {name} {what}"), harm))
     }
 
@@ -198,6 +200,7 @@ impl States<'_> {
         if was == is || (*entity == ConfigEntity::RemoteStore && name == tiers::LAST_BACKUP) {
             return None;
         }
+
         let is_topic = matches!(entity, ConfigEntity::Topic(_));
         let has_settings =
             is_topic || matches!(entity, ConfigEntity::Broker(_) | ConfigEntity::ClusterDefault);
@@ -214,6 +217,7 @@ impl States<'_> {
             }
             None => matches!(entity, ConfigEntity::User(_) | ConfigEntity::Token(_)) && is.is_some(),
         };
+
         let change = match (was, is) {
             _ if is_topic || setting.is_some() => {
                 format!("{} instead of {}", is.unwrap_or("the default"), was.unwrap_or("the default"))
@@ -223,6 +227,7 @@ impl States<'_> {
             (_, None) => "is removed".to_owned(),
             _ => "gets another value".to_owned(),
         };
+
         let harm = is_harmful.then(|| Risk::Entry { name: name.to_owned(), safer: was.map(str::to_owned) });
         Some(Difference::new(Key::Config(entity.clone()), format!("{entity}: {name} {change}"), harm))
     }

@@ -51,6 +51,7 @@ fn entries(image: &ClusterImage, taken_ms: Millis) -> impl Iterator<Item = Entry
     fn put<T: Serialize + DeserializeOwned>(key: Key, value: T) -> Entry {
         entry(&key, &Record::new(value))
     }
+
     let topics = image.topic_values.iter().map(|(id, value)| put(Key::TopicById(*id), value.clone()));
     let names = image.topic_names.iter();
     let names = names.map(|(name, id)| put(Key::TopicByName(name.clone()), TopicNameValue { id: *id }));
@@ -59,21 +60,25 @@ fn entries(image: &ClusterImage, taken_ms: Millis) -> impl Iterator<Item = Entry
         let record = with_lost_marked(image, topic, index).or_else(stored)?;
         Some(entry(&Key::Partition(topic.id, index), &record))
     });
+
     let configs = image.configs.iter().map(|(entity, entries)| {
         put(Key::Config(entity.clone()), ConfigValue { entries: entries.as_ref().clone() })
     });
     let acls = image.acls.iter().map(|(resource, entries)| {
         put(Key::Acls(resource.clone()), AclsValue { entries: entries.as_ref().clone() })
     });
+
     let known = image.broker_meta.iter().map(|(id, meta)| put(Key::BrokerMeta(*id), meta.clone()));
     // Other brokers' disks then count as older than their last registration: they catch up.
     let last = image.brokers.iter().map(|(id, live)| {
         let last = BrokerLastValue { incarnation: live.incarnation, directories: live.directories.clone() };
         put(Key::BrokerLast(*id), last)
     });
+
     let next = image.producer_ids_next;
     let producer_ids = (next > 0).then(|| put(Key::ProducerIds, ProducerIdsValue { next }));
     let cluster = [put(Key::Cluster, cluster(image, taken_ms))].into_iter().chain(producer_ids);
+
     cluster.chain(known).chain(last).chain(configs).chain(acls).chain(topics).chain(names).chain(records)
 }
 

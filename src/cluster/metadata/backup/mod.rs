@@ -92,6 +92,7 @@ impl Backup {
     ) -> Result<Self, MetadataError> {
         let image = apply::from_snapshot(keys, entries, revision).image;
         let mut backup = Self::empty(image.cluster_id.to_string(), revision, taken_ms);
+
         for event in entries {
             let key = keys.parse(&event.key).ok();
             let name = event.key.strip_prefix(keys.prefix().as_bytes());
@@ -101,6 +102,7 @@ impl Backup {
             if let Some(Key::BrokerLive(_) | Key::Candidate(_) | Key::BrokerIntact(_) | Key::Held(_)) = key {
                 continue;
             }
+
             let value = serde_json::from_slice(value).map_err(|error| MetadataError::Unreadable {
                 key: name.to_owned(),
                 why: super::keys::ValueError::Malformed { why: error.to_string() },
@@ -110,10 +112,12 @@ impl Backup {
                 backup.revisions.insert(name.to_owned(), event.mod_revision);
             }
         }
+
         if !backup.entries.contains_key("cluster") {
             let why = format!("there is no cluster under {}", keys.prefix());
             return Err(MetadataError::Invalid { what: "backup of the metadata".into(), why });
         }
+
         backup.mark_lost(&image);
         Ok(backup)
     }
@@ -141,6 +145,7 @@ impl Backup {
         let image = self.image();
         // The revision of an etcd without the cluster may be higher too, but the keys that it lacks were not removed by brokers.
         let is_newer = !present.cluster_id.is_empty() && complete > self.position();
+
         for id in image.topics.values().filter(|topic| topic.deleting).map(|topic| topic.id) {
             match present.topic_values.get(&id) {
                 // Its logs become strays instead of being deleted.
@@ -151,6 +156,7 @@ impl Backup {
                 _ => {}
             }
         }
+
         if is_newer {
             // A bucket knows the generations of its tiers better than an etcd that may have gone back.
             let is_tier = |key: &Key| matches!(key, Key::Config(ConfigEntity::Tier(_)));
@@ -161,6 +167,7 @@ impl Backup {
                 !present.knows(id) && present.partitions().all(|(.., state)| !state.replicas.contains(&id))
             };
             self.retain(|key| !stays(key) && !matches!(key, Key::BrokerMeta(id) if has_left(*id)));
+
             for (entity, entries) in &present.configs {
                 let key = Key::Config(entity.clone());
                 if stays(&key) {
@@ -284,6 +291,7 @@ impl Backup {
     pub(super) fn image_above(mut self, image: &ClusterImage) -> ClusterImage {
         let keys = relative();
         let mut newer = BTreeSet::from([name_of(&Key::Cluster)]);
+
         for (name, revision) in &self.revisions {
             let Ok(key) = keys.parse(format!("/{name}").as_bytes()) else { continue };
             if image.revision_of(&key).is_none_or(|now| now >= *revision)
@@ -300,6 +308,7 @@ impl Backup {
             };
             newer.extend(topic.map(|topic| name_of(&Key::TopicById(topic))));
         }
+
         self.entries.retain(|name, _| newer.contains(name));
         let mut above = self.image();
         // These are not known to be newer.

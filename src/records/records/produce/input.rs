@@ -152,12 +152,14 @@ pub fn read_lines(input: impl Read, cut: &LineFormat, lines: &mpsc::Sender<Numbe
         Ok(input) => input,
         Err(error) => return drop(lines.blocking_send((1, Err(unreadable(error))))),
     };
+
     let help = if cut.is_json {
         r#"each line is one record: {"key": "k", "value": "v"}"#
     } else {
         "-k names the separator; --key gives all records one key"
     };
     let invalid = |why: String| Error::failure(why).help(help);
+
     let mut first_empty = None;
     for (number, line) in (1..).zip(input) {
         let numbered = match (line, first_empty) {

@@ -87,10 +87,12 @@ impl<'a> Producer<'a> {
                 return Err(Error::failure(cause).help(hint));
             }
         }
+
         // Without permission to read the configuration, a batch above the topic's limit is refused.
         let configs = sender.cluster.describe_configs(&Resource::Topic(settings.topic.clone())).await;
         let limit = configs.unwrap_or_default().into_iter().find(|config| config.key == "max.message.bytes");
         let limit = limit.and_then(|config| config.value?.parse().ok()).unwrap_or(usize::MAX);
+
         Ok(Self {
             partitioner: Partitioner::new(sender.partition_count(), available),
             sender,
@@ -146,6 +148,7 @@ impl<'a> Producer<'a> {
             Ok(placed) => placed,
             Err(error) => return self.refuse_line(number, error).await,
         };
+
         let own = line.headers.iter().map(|(key, value)| (key.as_slice(), value.as_deref()));
         let common =
             self.settings.headers.iter().map(|(key, value)| (key.as_bytes(), Some(value.as_bytes())));
@@ -156,6 +159,7 @@ impl<'a> Producer<'a> {
         if self.batches.get(&partition).map_or(0, BatchBuilder::size_bytes) + bytes > self.batch_bytes {
             self.send().await?;
         }
+
         let record = NewRecord {
             timestamp: line.timestamp.unwrap_or_else(|| Clock::system().now_ms()),
             key: line.key.as_deref(),
@@ -167,9 +171,11 @@ impl<'a> Producer<'a> {
         if let Err(full) = batch.push(record) {
             return self.refuse_line(number, Error::failure(full.to_string())).await;
         }
+
         self.unsent_lines = Some((self.unsent_lines.map_or(number, |(first, _)| first), number));
         self.records += 1;
         self.added_bytes += content as u64;
+
         if bytes > self.batch_bytes {
             // The topic's limit may refuse it: no other line is sent with it.
             self.send().await?;

@@ -178,6 +178,7 @@ impl Record {
         if leader < 0 {
             return Err(no_leader(&self.topic, partition));
         }
+
         let headers: Vec<_> =
             self.headers.iter().map(|(key, value)| (key.as_bytes(), Some(value.as_bytes()))).collect();
         let timestamp = Clock::system().now_ms();
@@ -190,6 +191,7 @@ impl Record {
                 headers: &headers,
             })
             .map_err(|full| Error::invalid(full.to_string()))?;
+
         let request =
             produce_request(&topic, Acks::All, cluster.timeout_ms() / 2, [(partition, batch.build())]);
         let sent = cluster
@@ -197,6 +199,7 @@ impl Record {
             .await
             .pop()
             .map(|(_, sent)| sent);
+
         let unsure = |error: Error| Error {
             cause: format!("the record may or may not be written: {}", error.cause),
             ..error
@@ -208,6 +211,7 @@ impl Record {
             .flat_map(|topic| topic.partition_responses)
             .next()
             .unwrap_or_default();
+
         let may_be_written = [
             ErrorCode::RequestTimedOut,
             ErrorCode::NotEnoughReplicasAfterAppend,
@@ -221,6 +225,7 @@ impl Record {
             result.error_message.as_deref(),
         );
         checked.map_err(|error| if may_be_written { unsure(error) } else { error })?;
+
         Ok(Stored {
             offset: result.base_offset,
             partition,

@@ -54,10 +54,12 @@ impl Admin {
             ElectionKind::Preferred => BTreeMap::new(),
             ElectionKind::Unclean => self.logs_to_compare(&image, requests).await,
         };
+
         let decide = |image: &ClusterImage, request: &ElectionRequest| {
             self.decide_election(image, kind, request, &logs).map(Some)
         };
         let outcomes = self.change_partitions(requests, timeout, decide).await;
+
         let elected = outcomes.iter().filter(|outcome| outcome.is_ok()).count();
         if elected > 0 {
             for (request, _) in requests.iter().zip(&outcomes).filter(|(_, outcome)| outcome.is_ok()) {
@@ -77,6 +79,7 @@ impl Admin {
             let what = format!("elected {kind:?} leaders of {}", words::count(elected, "partition"));
             self.cx.audit(who, what, self.cx.image().revision);
         }
+
         outcomes.into_iter().map(|outcome| outcome.map(drop)).collect()
     }
 
@@ -167,6 +170,7 @@ fn prefer(
     if is_not_needed(image, ElectionKind::Preferred, state) {
         return Err(not_needed());
     }
+
     let preferred = state.replicas.first().copied();
     let change = match state.leader.filter(|leader| image.is_registered(*leader)) {
         // The change compares the record's revision, and requires that this leader still lives.
@@ -180,6 +184,7 @@ fn prefer(
             ballot.filter(|ballot| !ballot.may_lose_records()).map(|ballot| ballot.change)
         }
     };
+
     change.ok_or_else(|| {
         let id = preferred.map_or(-1, |id| id.get());
         let message = format!("the preferred replica {id} is offline, out of sync or draining");

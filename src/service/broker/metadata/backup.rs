@@ -47,6 +47,7 @@ pub async fn run(cx: Arc<BrokerContext>, directory: PathBuf, stop: CancellationT
     if copies.directory.join(FILE_NAME).exists() {
         stop.run_until_cancelled(tokio::time::sleep(FIRST_PAUSE)).await;
     }
+
     let mut whole_due = Duration::ZERO;
     let mut pause = PAUSE;
     loop {
@@ -57,6 +58,7 @@ pub async fn run(cx: Arc<BrokerContext>, directory: PathBuf, stop: CancellationT
         // After a deletion of the cluster's keys in etcd, the file is the only copy.
         let is_deleted = image.brokers.is_empty() && image.topics.is_empty();
         let is_due = image.events_revision != written || (is_whole && copies.has_changes);
+
         if is_due && !is_deleted {
             let topics = u32::try_from(image.topics.len()).unwrap_or(u32::MAX);
             let revision = image.events_revision;
@@ -69,6 +71,7 @@ pub async fn run(cx: Arc<BrokerContext>, directory: PathBuf, stop: CancellationT
             // The blocking task returns an error only after a panic.
             let Ok((returned, result)) = write.await else { return };
             copies = returned;
+
             let end = cx.clock.elapsed();
             match result {
                 Ok(()) => {
@@ -85,9 +88,11 @@ pub async fn run(cx: Arc<BrokerContext>, directory: PathBuf, stop: CancellationT
                 }
             }
         }
+
         if is_last {
             return;
         }
+
         let until_whole = whole_due.saturating_sub(cx.clock.elapsed()).max(PAUSE);
         tokio::select! {
             () = stop.cancelled() => {}
@@ -146,6 +151,7 @@ impl BackupFiles {
         // Also due if the clock went back: else no state would be kept until it reaches that time again.
         let is_due = !(0..HOUR).contains(&now.saturating_sub(*self.kept_at.get_or_insert(now)));
         let present = self.present.take().map(|present| (present.restore_generation, present.revision));
+
         if (is_due || present.is_none_or(goes_back))
             && let Some(Ok(before)) = changes::read(&path)?
         {
@@ -163,10 +169,12 @@ impl BackupFiles {
                 }
             }
         }
+
         // It contains the verifiers of passwords.
         small_file::replace_secret(&path, &Backup::encode_image(image, now))?;
         // Its records are older than the copy now.
         small_file::remove(&self.directory.join(changes::FILE_NAME))?;
+
         self.present = Some(Arc::clone(image));
         self.has_changes = false;
         Ok(())

@@ -63,15 +63,18 @@ async fn check(cx: &BrokerContext, store: &Store, image: &ClusterImage, may_writ
     if let Some(other) = found.iter().find(|other| *other.cluster_id != *image.cluster_id) {
         return Err(TierError::OtherCluster(other.cluster_id.clone()));
     }
+
     // A cluster without records in its bucket may move to a new one.
     let is_free = expected.is_none()
         || (found.is_empty() && !image.uses_remote_storage() && image.unreadable.is_empty());
     if !may_write || !is_free || image.unreadable.contains(&Key::Config(ConfigEntity::RemoteStore)) {
         return Err(expected.map_or(TierError::NotMarked, |expected| TierError::WrongBucket(expected.name())));
     }
+
     // An earlier attempt may have written the marker, or a restore has lost its id.
     let new = found.into_iter().next().unwrap_or_else(|| Marker::new(&*image.cluster_id));
     store.put(&new.name(), Default::default()).await?;
+
     let before = expected.map(|expected| expected.store_id);
     let noted = cx.edit_config(ConfigEntity::RemoteStore, move |entries| {
         tiers::replace_store_id(entries, before.as_deref(), &new.store_id);

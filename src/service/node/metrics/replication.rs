@@ -65,6 +65,7 @@ pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
     });
     let of_cluster = u64::from(broker.cx.metadata.session().is_controller());
     let fenced = image.broker_meta.keys().filter(|id| !image.brokers.contains_key(*id)).count();
+
     report! { scrape =>
         /// Partitions that this broker leads (kafka.server:type=ReplicaManager,name=LeaderCount)
         gauge ketcd_replication_leaders = numbers.leaders;

@@ -10,6 +10,7 @@ pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
     let topics = broker.cx.partitions.topics();
     let tiered = topics.iter().map(|topic| ([("topic", topic.name.as_str())], tiering::reports(topic)));
     let tiered: Vec<_> = tiered.filter(|(_, tiers)| !tiers.is_empty()).take(TOPICS_MAX).collect();
+
     let sums = |value: fn(&TierReport) -> u64| {
         tiered.iter().map(move |(topic, tiers)| (*topic, tiers.iter().map(value).sum::<u64>() as f64))
     };
@@ -21,6 +22,7 @@ pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
     let lags = tiered.iter().map(|(topic, tiers)| {
         (*topic, tiers.iter().map(|tier| tier.copy_lag_ms).fold(0, i64::max) as f64 / 1000.0)
     });
+
     report! { scrape =>
         /// Bytes of record batches in the bucket (kafka.server:type=BrokerTopicMetrics,name=RemoteLogSizeBytes)
         gauge ketcd_remote_size_bytes each sums(|tier| tier.remote.map_or(0, |remote| remote.size_bytes));

@@ -161,6 +161,7 @@ impl Leader {
             began_with_hand_over: election::cut_off_predecessor(committed).is_some(),
             cut_off_predecessor: election::cut_off_predecessor(committed),
         };
+
         leader.update_followers(image, now);
         if mutated(Mutation::L1NoReset) {
             leader.followers.iter_mut().for_each(|follower| follower.log_end = Some(log_end));
@@ -236,6 +237,7 @@ impl Leader {
         let eligible =
             self.committed.elr.iter().filter(|entry| image.replica_data(**entry) != ReplicaData::MaybeLost);
         self.eligible = eligible.map(|entry| entry.id).collect();
+
         let replicas = &self.committed.replicas;
         self.followers.retain(|follower| replicas.contains(&follower.id));
         for id in replicas.iter().filter(|id| **id != self.me.id) {
@@ -244,6 +246,7 @@ impl Leader {
                 self.followers.insert(place, Follower { id: *id, ..Follower::default() });
             }
             let Some(follower) = self.followers.get_mut(place) else { continue };
+
             let in_isr = others.iter().any(|entry| entry.id == *id);
             if in_isr && !follower.in_isr {
                 // A new member has `replica.lag.time.max.ms` from now on to catch up (rule L6).
@@ -258,6 +261,7 @@ impl Leader {
                 awaits_fetch |= image.brokers.contains_key(id);
             }
             follower.in_isr = in_isr;
+
             let live = image.brokers.get(id);
             let registered = live.map(|live| live.epoch);
             if follower.registered != registered {
@@ -272,9 +276,11 @@ impl Leader {
                 follower.registered = registered;
                 awaits_fetch |= live.is_some();
             }
+
             follower.registration = live.map_or(0, |live| live.mod_revision);
             follower.may_join = live.is_some_and(|live| !live.stopping || mutated(Mutation::U5TakenBack));
         }
+
         awaits_fetch
     }
 
@@ -392,6 +398,7 @@ impl Leader {
         {
             return self.high_watermark;
         }
+
         let mut lowest = self.log_end;
         for id in self.maximal_isr().filter(|id| *id != self.me.id) {
             let known = self.follower(id).and_then(|follower| follower.log_end);
@@ -401,6 +408,7 @@ impl Leader {
                 None => return self.high_watermark,
             }
         }
+
         // A follower that is about to join holds the high watermark back too, else it might never reach it (KAFKA-15021;
         // `shouldWaitForReplicaToJoinIsr`).
         for follower in self.followers.iter().filter(|follower| !follower.in_isr) {
@@ -412,6 +420,7 @@ impl Leader {
                 lowest = lowest.min(log_end);
             }
         }
+
         self.high_watermark.max(lowest)
     }
 

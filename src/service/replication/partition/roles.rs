@@ -86,6 +86,7 @@ impl Partition {
             && !(self.tier.load().is_some()
                 && self.is_tier_unknown(applied)
                 && self.may_be_behind_bucket(applied));
+
         let epoch = partition.leader_epoch;
         let role = if leads {
             Role::Leader { epoch }
@@ -96,11 +97,13 @@ impl Partition {
             let leader = partition.leader.map(|leader| leader.id).filter(|leader| *leader != me.id && !waits);
             Role::NotLeader { leader, epoch }
         };
+
         let mut assigned = self.assigned.write();
         let is_older = (epoch, partition.partition_epoch) < (assigned.role.epoch(), assigned.partition_epoch);
         if is_older && !mutated(Mutation::F7OldEpoch) {
             return self.ends_with_registration(assigned, me);
         }
+
         let role = match &mut assigned.offline_state {
             Some(offline_state) => {
                 offline_state.applied = true;
@@ -113,6 +116,7 @@ impl Partition {
         assigned.unclean_epoch = partition.unclean_epoch;
         assigned.reelected_epoch = partition.reelected_epoch;
         assigned.in_sync = partition.isr.iter().any(|entry| entry.id == me.id);
+
         let leads_alone = single && matches!(role, Role::Leader { .. });
         if assigned.role == role && self.active.lock().is_single() == leads_alone {
             // Tiering may have been enabled.
@@ -125,6 +129,7 @@ impl Partition {
             self.observe(applied);
             return false;
         }
+
         let leads = matches!(role, Role::Leader { .. }).then(|| applied.clone());
         self.take_role(assigned, role, leads);
         true
@@ -159,12 +164,14 @@ impl Partition {
     fn take_role(&self, mut assigned: RwLockWriteGuard<'_, Assigned>, role: Role, leads: Option<Applied>) {
         // The old epoch ends first: its waiting requests fail from here on (rule L11).
         self.tier().inspect(|tier| tier.resign());
+
         let waits_for = leads.as_ref().and_then(|applied| {
             let tier = self.lead_tier(applied)?;
             self.may_be_behind_bucket(applied).then_some(tier)
         });
         let restores = leads.as_ref().and_then(|applied| self.due_restore(applied));
         let is_ready = waits_for.is_none() && restores.is_none();
+
         let start = Start { id: Arc::default(), leads: leads.map(Box::new), waits_for, restores };
         let id = Arc::clone(&start.id);
         let before = std::mem::replace(&mut *self.active.lock(), ActiveRole::Starting(start));
@@ -176,6 +183,7 @@ impl Partition {
         }
         assigned.role = role;
         drop(assigned);
+
         if is_ready && self.log.is_recovered() && self.is_settled() {
             self.begin(&id);
         }
@@ -277,6 +285,7 @@ impl Partition {
             ActiveRole::Starting(start) if Arc::ptr_eq(&start.id, id) => start.leads.as_deref().cloned(),
             _ => return,
         };
+
         let epoch = assigned.role.epoch();
         if let Some((seen, now)) = self.rolled_back_to(epoch) {
             // Rule E13: as leader it would use an epoch twice, as follower it would truncate acknowledged records.
@@ -286,12 +295,14 @@ impl Partition {
             self.tier().inspect(|tier| tier.resign());
             leads = None;
         }
+
         if leads.is_some() {
             self.log.begin_epoch(epoch); // rule L1
             self.compared_epoch.store(epoch.get(), Ordering::Relaxed);
             self.has_new_loss.store(false, Ordering::Relaxed);
         }
         assigned.last_begun = epoch;
+
         // Requests see the new role when the offsets are set: "latest" must not go back (rule C2).
         let log_end = self.log.log_end_offset();
         let mut active = self.active.lock();
@@ -312,6 +323,7 @@ impl Partition {
                 ActiveRole::Leader(Box::new(leader))
             }
         };
+
         let tier_leader = self.tier().and_then(|tier| tier.leader()).inspect(|leader| leader.begin());
         if matches!(*active, ActiveRole::Leader(_)) || tier_leader.is_some() {
             self.request_isr_check();

@@ -81,6 +81,7 @@ impl Partition {
         if let Err(hangs) = self.log.check_responsive() {
             return MaybeFuture::Ready(Err(PartitionError::from(hangs).into()));
         }
+
         let mut permit = self.waiting_appends.join(producer_of(&batch));
         let this = Arc::clone(self);
         let arrived = self.clock.elapsed();
@@ -98,6 +99,7 @@ impl Partition {
             drop(permit);
             Ok(appended?.await?)
         });
+
         MaybeFuture::Pending(Box::pin(async move {
             // The task is only cancelled when the process ends.
             appended.await.unwrap_or_else(|_| Err(PartitionError::from(Unusable::Closed).into()))

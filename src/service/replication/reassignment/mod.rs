@@ -85,6 +85,7 @@ impl<'i> Draft<'i> {
         if self.state.replicas.iter().all(stays) {
             return Ok(());
         }
+
         let image = self.at.image;
         let replicas: Vec<BrokerId> = self.state.replicas.iter().copied().filter(stays).collect();
         let required = members::effective_min_isr(self.min_insync_replicas, replicas.len());
@@ -95,12 +96,14 @@ impl<'i> Draft<'i> {
         if replicas.is_empty() || (removes_a_copy && isr.len() < required) {
             return Err(ReassignmentError::TooFewInSync { stay: isr.len(), required });
         }
+
         let mut elr = members::next_elr(image, &self.state, &isr, required);
         elr.retain(|entry| stays(&entry.id));
         if self.state.leader.is_none() && self.state.last_known_leader.is_some_and(|id| !stays(&id)) {
             // If the other replicas have lost data, only the last known leader may lead (rule U1).
             return Err(ReassignmentError::NoLeader);
         }
+
         if self.state.leader.is_some_and(|leader| !stays(&leader.id)) {
             let to = replicas.iter().find(|id| election::may_take_over(image, &self.state, **id));
             let live = to.and_then(|id| image.brokers.get(id)).ok_or(ReassignmentError::NoLeader)?;
@@ -108,6 +111,7 @@ impl<'i> Draft<'i> {
             self.preconditions.push(unchanged);
             self.state.leader = Some(leader);
         }
+
         self.preconditions.extend(members::intact(isr.iter().chain(&elr)));
         // Grows by one in total, also if `remove` is called several times.
         self.state.leader_epoch = self.before.leader_epoch.next();
@@ -129,6 +133,7 @@ impl<'i> Draft<'i> {
         if !missing.is_empty() {
             return Err(ReassignmentError::CatchingUp { missing });
         }
+
         let leaving: BTreeSet<BrokerId> = self.state.removing.iter().copied().collect();
         let staying = self.state.isr.iter().filter(|entry| !leaving.contains(&entry.id));
         let stay =
@@ -138,6 +143,7 @@ impl<'i> Draft<'i> {
         if stay < required {
             return Err(ReassignmentError::TooFewInSync { stay, required });
         }
+
         self.remove(&leaving)?;
         self.state.adding.clear();
         self.state.removing.clear();
@@ -241,6 +247,7 @@ pub fn tidy_elr(
     if elr == state.elr {
         return None;
     }
+
     let mut preconditions: Vec<Precondition> = members::sender(sender).into_iter().collect();
     let why = if enough {
         preconditions.extend(members::intact(&state.isr));

@@ -182,18 +182,21 @@ impl Producers {
                 .filter(|begin| first > *begin)
                 .map_or(Ok(None), |begin| Err(out_of_order(begin)));
         };
+
         if header.producer_epoch < state.epoch {
             return Err(state.invalid_epoch(header));
         }
         if header.producer_epoch > state.epoch {
             return if first == 0 { Ok(None) } else { Err(out_of_order(0)) };
         }
+
         // Without a batch, the state comes from a marker or a snapshot entry; Kafka's "last sequence" is then -1.
         let expected =
             state.batches().last().map_or(0, |batch| batch.last_sequence.wrapping_add(1) & i32::MAX);
         if first == expected {
             return Ok(None);
         }
+
         let last = header.last_sequence();
         let repeats = |batch: &&Batch| batch.last_sequence == last && batch.first_sequence() == first;
         state.batches().iter().find(repeats).map_or(Err(out_of_order(expected)), |batch| Ok(Some(*batch)))
@@ -254,6 +257,7 @@ impl Producers {
         if !header.has_producer_id() {
             return None;
         }
+
         let new_state = || ProducerState::new(header.producer_epoch, -1, header.max_timestamp, None);
         let state = self.entries.entry(header.producer_id).or_insert_with(new_state);
         if state.epoch != header.producer_epoch {
@@ -262,6 +266,7 @@ impl Producers {
         }
         state.last_timestamp = header.max_timestamp;
         state.seen_ms = now;
+
         if header.is_control() {
             let marker = marker?;
             state.coordinator_epoch = marker.coordinator_epoch;
@@ -273,6 +278,7 @@ impl Producers {
                 commits: marker.commits,
             });
         }
+
         let batch = Batch {
             last_sequence: header.last_sequence(),
             last_offset: header.last_offset(),
@@ -280,6 +286,7 @@ impl Producers {
             timestamp: header.max_timestamp,
         };
         state.push(batch);
+
         // Compaction empties only batches of decided transactions, and may have removed their marker.
         let begins =
             header.is_transactional() && header.record_count > 0 && state.transaction_start.is_none();

@@ -25,6 +25,7 @@ pub fn encode(producers: &Producers, now: Millis) -> Vec<u8> {
     // If the clock was ahead for a while, producers of that time must not make all others look old.
     let past = all.iter().map(|(_, state)| state.seen_ms).filter(|seen_ms| *seen_ms <= now);
     let newest = past.max().unwrap_or_default();
+
     let mut entries = Vec::with_capacity(all.len() * ENTRY_BYTES);
     for (id, state) in all {
         let known = state.batches();
@@ -42,6 +43,7 @@ pub fn encode(producers: &Producers, now: Millis) -> Vec<u8> {
             entries.put_i64(state.transaction_start.unwrap_or(-1));
         }
     }
+
     let count = i32::try_from(entries.len() / ENTRY_BYTES).unwrap_or(i32::MAX).to_be_bytes();
     let covered = [&count[..], &entries].concat();
     [&VERSION.to_be_bytes()[..], &crc32c(&covered).to_be_bytes(), &covered].concat()
@@ -55,6 +57,7 @@ pub fn decode(bytes: &[u8]) -> Option<Producers> {
     if version != VERSION || crc != crc32c(rest) {
         return None;
     }
+
     let count = usize::try_from(rest.try_get_i32().ok()?).ok()?;
     let entries = rest.as_chunks::<ENTRY_BYTES>().0.get(..count)?;
     let mut producers = Producers::default();
@@ -66,6 +69,7 @@ pub fn decode(bytes: &[u8]) -> Option<Producers> {
         let last_offset = entry.get_i64();
         let offset_delta = entry.get_i32();
         let timestamp = entry.get_i64();
+
         let last = Batch { last_sequence, last_offset, offset_delta, timestamp };
         let last = (last_offset >= 0).then_some(last);
         let mut state = ProducerState::new(epoch, entry.get_i32(), timestamp, last);
@@ -73,6 +77,7 @@ pub fn decode(bytes: &[u8]) -> Option<Producers> {
         state.transaction_start = (transaction_start >= 0).then_some(transaction_start);
         producers.insert(id, state);
     }
+
     Some(producers)
 }
 

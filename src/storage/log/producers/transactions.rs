@@ -77,6 +77,7 @@ pub(in crate::log) fn decode_index(
             last_offset: entry.get_i64(),
             last_stable_offset: entry.get_i64(),
         };
+
         let is_sound = version == 0
             && (0..one.last_offset).contains(&one.first_offset)
             && (before + 1..end_offset).contains(&one.last_offset)
@@ -84,9 +85,11 @@ pub(in crate::log) fn decode_index(
         if !is_sound {
             return None;
         }
+
         before = one.last_offset;
         aborted.push(one);
     }
+
     rest.is_empty().then_some(aborted)
 }
 

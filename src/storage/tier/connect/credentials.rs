@@ -41,6 +41,7 @@ pub fn of_file(text: &str, profile: Option<&str>) -> Result<Entries, Credentials
     if text.trim_start().starts_with('{') {
         return Ok(vec![("service_account_key".to_owned(), text.replace(char::is_control, " "))]);
     }
+
     let mut profiles = BTreeMap::<&str, Entries>::new();
     let mut current = "default";
     let text = text.replace("\r\n", "\n");
@@ -51,6 +52,7 @@ pub fn of_file(text: &str, profile: Option<&str>) -> Result<Entries, Credentials
             current = title.trim().trim_start_matches("profile ").trim();
             continue;
         }
+
         let is_connection_string = line.contains("AccountName=") || line.contains("SharedAccessSignature=");
         let line = if is_connection_string { line.trim_end_matches(['"', '\'']) } else { line };
         for part in line.split_terminator(|letter| is_connection_string && letter == ';') {
@@ -59,6 +61,7 @@ pub fn of_file(text: &str, profile: Option<&str>) -> Result<Entries, Credentials
             profiles.entry(current).or_default().extend(entry(name.trim_start_matches("export "), value));
         }
     }
+
     if profiles.len() <= 1 && (profile.is_none() || current == "default") {
         return Ok(profiles.into_values().flatten().collect());
     }

@@ -147,6 +147,7 @@ impl TierLeader {
             prefix,
             log,
         });
+
         task::spawn_on(&leader.storage.runtime, round::run(Arc::clone(&leader)));
         leader
     }

@@ -48,6 +48,7 @@ pub async fn run(args: ElectArgs) -> Outcome {
     } else {
         connect(&args.common.connect).await?
     };
+
     let mut partitions = Vec::new();
     for name in &args.topics {
         let topic = cluster.topic(name).await?;
@@ -61,12 +62,14 @@ pub async fn run(args: ElectArgs) -> Outcome {
                 .with_partitions(indexes),
         );
     }
+
     let request = ElectLeadersRequest::default()
         .with_election_type(if args.unclean { UNCLEAN } else { PREFERRED })
         .with_topic_partitions((!partitions.is_empty()).then_some(partitions))
         .with_timeout_ms(cluster.timeout_ms());
     let response = cluster.ask(&request).await?;
     cluster.check("no leader was elected", response.error_code, &None)?;
+
     let results = response.replica_election_results.iter().flat_map(|topic| {
         topic.partition_result.iter().map(|result| {
             let topic = topic.topic.to_string();
@@ -81,6 +84,7 @@ pub async fn run(args: ElectArgs) -> Outcome {
     });
     let (mut elections, ended) = successes(results);
     elections.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+
     let names: Vec<&str> = elections.iter().map(|one| one.topic.as_str()).collect();
     cluster.refresh(Some(&names), false).await?;
     for one in &mut elections {
@@ -88,6 +92,7 @@ pub async fn run(args: ElectArgs) -> Outcome {
         let partition = partitions.iter().find(|partition| partition.partition_index == one.partition);
         one.leader = partition.map(|partition| partition.leader_id.0).filter(|leader| *leader >= 0);
     }
+
     args.common.output.print(&elections, |format| {
         let elected: Vec<&Election> = elections.iter().filter(|one| one.elected).collect();
         if format != Format::Plain {

@@ -65,20 +65,24 @@ pub async fn run(args: ProduceArgs) -> Outcome {
     let mut cluster = connect(&args.run.connect).await?;
     let topic = setup::topic(&mut cluster, &args.run).await?;
     let batch = Batch::fill(args.record_size, args.batch_bytes, args.compression)?;
+
     let mut run = Run::new(args.records);
     if args.baseline {
         run.tcp_echo = baseline::echo(args.rate, batch.bytes.len()).await?;
     }
+
     let mut links = Vec::new();
     for connection in 0..args.connections {
         let partition = partition_of(&topic, connection);
         links.push(PerfProducer::connect(&cluster, &topic, partition, args.acks, &batch).await?);
     }
+
     let start = run.now();
     let connections = (0..).zip(links).map(|(share, link)| {
         let schedule = args.rate.map(|rate| Schedule::new(start, rate, share, args.connections));
         link.drive(&run, args.inflight, schedule)
     });
+
     let settings = json!({
         "record_size": args.record_size,
         "records_per_request": batch.records,

@@ -29,6 +29,7 @@ impl Acknowledgements {
     /// Reads the batches of a request, which says with `renews` whether it may renew locks.
     pub fn read(batches: &[AcknowledgementBatch], renews: bool) -> Result<Self, Refused> {
         let invalid = |why| (ErrorCode::InvalidRequest, why);
+
         let mut all = Vec::new();
         let mut next = 0;
         for batch in batches {
@@ -41,6 +42,7 @@ impl Acknowledgements {
                 Ok(types) if types == end - batch.first_offset => 1,
                 _ => return Err(invalid("a batch needs one type for all its offsets, or one for each")),
             };
+
             next = batch.first_offset;
             for same in batch.types.chunk_by(i8::eq) {
                 let kind = match same.first() {
@@ -56,6 +58,7 @@ impl Acknowledgements {
                 all.push((first..next, kind));
             }
         }
+
         Ok(Self(all))
     }
 

@@ -110,6 +110,7 @@ impl SharePartition {
         acquisition.has_archived |= self.archive(from..nothing_until);
         let offsets = acquisition.next.max(nothing_until)..batch.offsets.end;
         acquisition.next = acquisition.next.max(batch.offsets.end);
+
         let wanted = acquisition.wanted;
         let limit = self.limit(step);
         let mut has_acquired = false;
@@ -122,6 +123,7 @@ impl SharePartition {
                 _ => room,
             };
             let count = (offsets.end - offsets.start).min(most).min(suspects.unwrap_or(i64::MAX));
+
             if count > 0 {
                 let offsets = offsets.start..offsets.start + count;
                 acquisition.add(&offsets, delivery.count.saturating_add(1));
@@ -133,6 +135,7 @@ impl SharePartition {
                 break;
             }
         }
+
         has_acquired
     }
 

@@ -173,6 +173,7 @@ impl SharePartition {
         if kind == AcknowledgeType::Renew {
             return self.locks.insert(offsets, step.lock());
         }
+
         self.locks.remove(offsets.clone());
         for (offsets, before) in self.progress.states(offsets).collect::<Vec<_>>() {
             let count = before.count.saturating_add(1);
@@ -195,6 +196,7 @@ impl SharePartition {
             };
             self.progress.advance(offsets, |_| after);
         }
+
         self.version += 1;
     }
 

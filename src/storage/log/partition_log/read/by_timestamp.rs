@@ -131,6 +131,7 @@ impl Log {
         let end_position = segment.size_bytes();
         let map = self.retry(|| segment.map(end_position, self.config_ref().segment_bytes))?;
         let mut position = self.retry(|| segment.position_of(&map, from))?;
+
         let mut largest: Option<(Millis, u32, BatchHeader)> = None;
         while position < end_position {
             let header = self.retry(|| segment.header_at(&map, position, end_position))?;
@@ -149,6 +150,7 @@ impl Log {
             }
             position = next_position(position, &header);
         }
+
         let Some((timestamp, position, header)) = largest else { return Ok(None) };
         self.find_in_batch(segment, &map, position, &header, timestamp, from)
     }
@@ -191,6 +193,7 @@ pub fn find_in_batch(
     if header.has_log_append_time() {
         return Ok(Some(first()));
     }
+
     let codec = header.codec().ok_or("the codec is unknown")?;
     let body = bytes.get(BATCH_HEADER_BYTES..).unwrap_or_default();
     let plain = match compression::decompress(codec, body, plain_bytes_max(config)) {
@@ -198,6 +201,7 @@ pub fn find_in_batch(
         Err(CompressionError::TooLarge { .. }) => return Ok(Some(first())),
         Err(error) => return Err(error.to_string()),
     };
+
     let mut largest: Option<(Millis, i64)> = None;
     for record in records::walk(&plain, header.record_count) {
         let record = record.map_err(|error| error.to_string())?;
@@ -210,5 +214,6 @@ pub fn find_in_batch(
             }
         }
     }
+
     Ok(largest.map(|(time, at)| found(time, at)))
 }

@@ -212,6 +212,7 @@ impl Log {
         let high_watermark = self.high_watermark().get();
         let excess = config.retention_bytes.map_or(0, |most| self.size_bytes().saturating_sub(most));
         let mut excess = if applies_retention(config) { excess } else { 0 };
+
         let mut count = 0;
         for (at, segment) in segments.iter().enumerate() {
             let size = u64::from(segment.size_bytes());
@@ -224,6 +225,7 @@ impl Log {
             if (size == 0 && !is_hollow) || segment.end_offset() > high_watermark {
                 break;
             }
+
             let before_start = (!is_active || config.remote_storage_enable) && segment.end_offset() <= start;
             let too_large = excess > 0 && excess >= size;
             if !before_start && !too_large && !is_hollow && !self.is_too_old(segment, config, now) {
@@ -232,6 +234,7 @@ impl Log {
             excess = excess.saturating_sub(size);
             count = at + 1;
         }
+
         count
     }
 

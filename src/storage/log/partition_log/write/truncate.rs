@@ -68,6 +68,7 @@ impl Log {
         };
         let new_end = cut.end_offset;
         let is_committed = new_end < self.high_watermark().get();
+
         // ORDER: first the recovery point on the disk moves below the cut; then the cut; then the epochs. Only the cut finds the
         // end of the last batch before it.
         let recovery_point = self.recovery_point().get().min(new_end);
@@ -77,6 +78,7 @@ impl Log {
         self.store_offset(Checkpoint::RecoveryPoint, offset(certain))?;
         // New records after the cut are neither cleaned nor committed: after a crash the checkpoints must not cover them.
         self.limit_checkpoints(new_end)?;
+
         let last = self.cut(writer, permit, &cut, is_committed)?;
         let sync =
             |writer: &Writer| writer.file.sync().map_err(|error| self.log_dir().fail("truncation", &error));
@@ -86,6 +88,7 @@ impl Log {
             self.seal_gap(writer, new_end)?;
             sync(writer)?;
         }
+
         self.change_epochs(|epochs| epochs.truncate_from_end(new_end));
         self.set_offsets(start.get(), new_end, recovery_point);
         self.recount();
@@ -225,6 +228,7 @@ impl Log {
     ) -> io::Result<i64> {
         let Some(segments) = self.segments() else { return Ok(cut.end_offset) };
         let TruncationPoint { at, ref target, position, .. } = *cut;
+
         // ORDER: an extension may be queued for the old segment. It must not change the file of the new one.
         target.end_extensions();
         let old_end = target.size_bytes();
@@ -234,6 +238,7 @@ impl Log {
         for later in segments.iter().skip(at + 1).rev() {
             remove_segment(self, permit, later.base_offset())?;
         }
+
         // Readers of committed records are not counted: only an unclean election or a restore removes those. If the copy fails, as on a
         // full disk, the high watermark is lowered already, and the next attempt needs no space.
         let file = if position < old_end && (is_committed || self.has_uncommitted_reads()) {
@@ -241,6 +246,7 @@ impl Log {
         } else {
             self.cut_in_place(permit, target, position, old_end)?
         };
+
         let map = file.map(position as usize)?;
         let interval_bytes = self.config_ref().index_interval_bytes;
         let options = ScanOptions { interval_bytes, ..ScanOptions::known(target.base_offset()) };
@@ -248,9 +254,11 @@ impl Log {
         let last = std::mem::replace(&mut found.end.offset, cut.end_offset);
         let file_bytes = u32::try_from(file.size()?).unwrap_or(u32::MAX);
         *writer = writer_after(self, file, found, file_bytes);
+
         let sealed: Vec<_> = segments.iter().take(at).cloned().collect();
         let listing = Listing::read(&self.log_dir().volume, &self.directory())?.unwrap_or_default();
         writer.producers = load_producers(self, &listing, &sealed, writer)?;
+
         let mut all = sealed;
         all.push(Arc::clone(&writer.segment));
         self.set_segments(Some(all));

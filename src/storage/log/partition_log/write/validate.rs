@@ -129,6 +129,7 @@ pub(in crate::log) fn check(
     check_size(header.size_bytes(), config, origin)?;
     header.verify_crc(records).map_err(AppendError::Corrupt)?;
     check_fields(&header, origin)?;
+
     let codec = header.codec().ok_or_else(|| bad_compression("the codec is unknown"))?;
     let body = records.get(BATCH_HEADER_BYTES..).unwrap_or_default();
     let mut checked = ValidatedBatch { header, batch: records.clone(), log_append_time: None };
@@ -146,6 +147,7 @@ pub(in crate::log) fn check(
     } else {
         check_header_timestamps(&header, config, now)?;
     }
+
     stamp(&mut checked, max_timestamp, config, now);
     Ok(checked)
 }
@@ -228,6 +230,7 @@ fn check_records(
         }
         _ => invalid("records are malformed"),
     })?;
+
     let lacks_key = config.cleanup_compact && summary.has_null_key && !header.is_control();
     let has_bad_timestamp = if config.log_append_time {
         header.has_log_append_time()
@@ -247,6 +250,7 @@ fn check_records(
             return Err(AppendError::RefusedRecords(refused));
         }
     }
+
     Ok(summary.max_timestamp)
 }
 
