@@ -17,6 +17,7 @@ pub mod authorizer;
 pub mod client;
 pub mod grants;
 pub mod http;
+mod login_error;
 pub mod oauth;
 pub mod principal;
 pub mod sasl;

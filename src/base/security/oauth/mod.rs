@@ -20,7 +20,7 @@ use serde_json::Value;
 use tokio::sync::{Notify, watch};
 
 use super::Secret;
-use super::sasl::{Field, LoginError};
+use super::login_error::{Field, LoginError};
 pub use key_set::KeySet;
 
 /// How long an authentication waits for the key set if its token names an unknown key.

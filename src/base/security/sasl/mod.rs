@@ -1,6 +1,5 @@
 //! SASL mechanisms and their exchanges. The handlers and the client for other brokers send the messages.
 
-mod error;
 pub mod jaas;
 pub mod listener;
 pub mod login;
@@ -12,7 +11,7 @@ use std::fmt;
 use self::scram::{ClientFirst, Hash, Verifier};
 use super::{Secret, oauth};
 
-pub use error::{ChallengeError, Field, LoginError};
+pub use super::login_error::{ChallengeError, Field, LoginError};
 
 /// A supported mechanism.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
