@@ -72,7 +72,7 @@ fetch() {
 printf '| request | instructions |\n|---|---|\n'
 start --port 0
 produce requests 'Produce: one record of 100 B' 1 --record-size 100 --batch-bytes 1
-produce small 'Produce: 146 records of 100 B' 146 --record-size 100 --batch-bytes 16384
+produce small 'Produce: 148 records of 100 B' 148 --record-size 100 --batch-bytes 16384
 produce large 'Produce: 259 records of 1 KB' 259 --record-size 1000
 fetch one 'Fetch in a session: one partition, which has a record' 1 1 10000 session
 fetch session 'Fetch in a session: 1,000 partitions, of which one has a record' 1000 1 10000 session

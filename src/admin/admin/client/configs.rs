@@ -37,26 +37,25 @@ impl Cluster {
         resource: &Resource,
         changes: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
     ) -> Outcome {
+        let mut not_reached = None;
         // Apache Kafka changes a broker's configuration only through that broker.
-        let Resource::Broker(id) = resource else {
-            return Ok(configs::alter(&mut self.first, resource, changes).await?);
-        };
-        if !self.brokers().await?.contains(id) {
-            return Ok(configs::alter(&mut self.first, resource, changes).await?);
+        if let Resource::Broker(id) = resource
+            && self.brokers().await?.contains(id)
+        {
+            match self.broker(*id).await {
+                Ok(peer) => return Ok(configs::alter(peer, resource, changes).await?),
+                Err(error) => not_reached = Some(error),
+            }
         }
 
-        let peer = match self.broker(*id).await {
-            Ok(peer) => peer,
-            // ketcd also changes that of a stopped broker, which may still be listed for some seconds.
-            Err(unreachable) => {
-                return match configs::alter(&mut self.first, resource, changes).await {
-                    Ok(()) => Ok(()),
-                    Err(refusal) => Err(Error::from(refusal)
-                        .help(format!("broker {id} was not reached: {}", unreachable.cause))),
-                };
+        // ketcd also changes that of a stopped broker, which may still be listed for some seconds.
+        let altered = configs::alter(&mut self.first, resource, changes).await.map_err(Error::from);
+        match not_reached {
+            Some(why) => {
+                altered.map_err(|error| error.help(format!("that broker was not reached: {}", why.cause)))
             }
-        };
-        Ok(configs::alter(peer, resource, changes).await?)
+            None => altered,
+        }
     }
 
     /// A list that a broker of ketcd reports. `what` it lists is for messages.
