@@ -40,7 +40,7 @@ impl Operator {
             let health = self.attempt("cluster health -o json");
             let said = health.stdout + &health.stderr;
             if said.contains("restored_values_held") {
-                self.decide_about_held_values(&said);
+                self.decide_about_held_values(&said).await;
             } else if said.contains("records_set_aside") {
                 self.read_set_aside().await;
             } else if said.contains("ketcd topic strays") {
@@ -60,7 +60,7 @@ impl Operator {
         self.attempt("meta restore --accept").stderr.contains("These restored values")
     }
 
-    fn decide_about_held_values(&mut self, health: &str) {
+    async fn decide_about_held_values(&mut self, health: &str) {
         // A broker may still show what the operator has just decided.
         if !self.has_held_values() {
             return;
@@ -70,6 +70,8 @@ impl Operator {
             self.confirm("meta restore --accept");
         } else {
             self.confirm(&format!("meta restore {file} --replace"));
+            // Health is still good until the brokers have seen this restore and begin its elections.
+            self.until_restored(None).await;
         }
     }
 
