@@ -88,7 +88,7 @@ fn unreachable_broker_exits_with_69_and_prints_help() {
             ended.stderr,
             format!(
                 "error: {address}: connection refused\n\
-                 help: start a broker there: ketcd dev\n      \
+                 help: start the broker there; on a developer's machine: ketcd dev\n      \
                  or name another one: -b HOST:PORT, or KETCD_BROKERS=HOST:PORT\n"
             )
         );

@@ -167,7 +167,7 @@ impl From<ClientError> for Error {
     fn from(error: ClientError) -> Self {
         let remedies: &[&str] = match &error {
             ClientError::Refused { .. } => &[
-                "start a broker there: ketcd dev",
+                "start the broker there; on a developer's machine: ketcd dev",
                 "or name another one: -b HOST:PORT, or KETCD_BROKERS=HOST:PORT",
             ],
             ClientError::Unresolved { .. } => &[

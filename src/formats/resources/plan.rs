@@ -330,8 +330,8 @@ impl Plan {
             let change = Change::of_value(subject, old, new, Step::Config(of, key.to_owned()));
             // The file may be older than the topic's tiering.
             let was_tiered = key == tiers::ENABLE && old.is_some_and(|old| old.eq_ignore_ascii_case("true"));
-            let why =
-                "that would delete the topic's records in the bucket. Write true to keep them, or false";
+            let why = "that would delete the topic's records in the bucket. Write true to keep them. To delete them, write false and \
+                 remote.log.delete.on.disable: true";
             self.changes.push(if was_tiered && new.is_none() { change.refused(why.into()) } else { change });
         }
     }

@@ -223,7 +223,7 @@ mod tests {
     fn screen_shows_leader_replicas_in_sync_and_reason() {
         let (image, topic) = world();
         let trail =
-            [audit("created topic or-ders with 1 partitions"), audit("created topic or with 1 partitions")];
+            [audit("created topic or-ders with 1 partition"), audit("created topic or with 1 partition")];
         let report = report(&image, &topic, 0, &topic.partitions[0], &trail);
         assert_eq!(
             screen(&report, Format::Table),
@@ -247,15 +247,15 @@ TIME                      CHANGED BY  CHANGE
         assert!(about("deleted topic orders"));
         assert!(about("reassigned a-1 to [1], orders-3 to [1, 2]"));
         assert!(about("changed configuration of topic orders: retention.ms"));
-        assert!(!about("reassigned orders-33 to [1]") && !about("created topic orders2 with 1 partitions"));
+        assert!(!about("reassigned orders-33 to [1]") && !about("created topic orders2 with 1 partition"));
         assert!(
             !about("changed credentials of user orders")
                 && !about("changed credentials of user a topic orders")
         );
         assert!(
-            !about("created topic orders-3 with 1 partitions")
+            !about("created topic orders-3 with 1 partition")
                 && !about("changed configuration of group orders: a")
         );
-        assert!(!is_about(&audit("created topic a with 1 partitions"), "with", 0));
+        assert!(!is_about(&audit("created topic a with 1 partition"), "with", 0));
     }
 }

@@ -49,12 +49,11 @@ impl Cluster {
         }
 
         // ketcd also changes that of a stopped broker, which may still be listed for some seconds.
-        let altered = configs::alter(&mut self.first, resource, changes).await.map_err(Error::from);
-        match not_reached {
-            Some(why) => {
-                altered.map_err(|error| error.help(format!("that broker was not reached: {}", why.cause)))
-            }
-            None => altered,
+        let altered = configs::alter(&mut self.first, resource, changes).await;
+        match (altered, not_reached) {
+            // That is how Apache Kafka refuses it.
+            (Err(refusal), Some(why)) if refusal.is(ErrorCode::InvalidRequest) => Err(why),
+            (altered, _) => Ok(altered?),
         }
     }
 

@@ -169,16 +169,20 @@ fn offline_problem(seen: &ClusterSnapshot, broker: &Broker) -> Option<String> {
     };
     let logs = logs_to_undelete(&seen.deleted, *id);
     known.extend(logs.as_ref().map(|logs| format!(", and may have {logs}")));
-    let command = match broker.replicas {
-        0 if logs.is_some() => format!("unregister {id} --yes"),
-        0 => format!("unregister {id}"),
-        _ => format!("drain {id} --replicas --wait"),
+    let removal = match broker.replicas {
+        0 if logs.is_some() => format!("run `ketcd cluster unregister {id} --yes`"),
+        0 => format!("run `ketcd cluster unregister {id}`"),
+        _ => format!("add a broker if too few remain, and run `ketcd cluster drain {id} --replicas --wait`"),
     };
 
     let message = Message {
         fact: &format!("broker {id} is offline: {known}"),
-        consequence: "the cluster waits for it",
-        repair: &format!("start it. If it is permanently gone, run `ketcd cluster {command}`"),
+        consequence: if broker.replicas == 0 {
+            "the cluster waits for it"
+        } else {
+            "its replicas are out of sync"
+        },
+        repair: &format!("start it. If it is permanently gone, {removal}"),
     };
     Some(message.to_string())
 }

@@ -137,7 +137,7 @@ enumeration! {
         EtcdCorrupt => "etcd_corrupt",
         /// This broker's session in etcd has ended: other brokers may take over its partitions.
         ///
-        /// Repair: The broker registers again by itself. If it cannot, the message says why.
+        /// Repair: The broker registers again by itself. If it refuses the metadata, [restore or accept it](disaster-recovery.md#etcd-was-restored-from-a-snapshot).
         Fenced => "fenced",
         /// Replicas have newer leader epochs than etcd, which was restored from a backup.
         ///

@@ -22,6 +22,7 @@ use std::path::PathBuf;
 pub use certificate::Summary;
 pub use error::TlsError;
 pub use reload::Tls;
+pub use store::check_authorities;
 
 use super::Secret;
 

@@ -5,6 +5,7 @@ use std::path::Path;
 use etcd_client::{Certificate, Error, Identity};
 
 use crate::metadata::options::TlsOptions;
+use crate::security::tls::check_authorities;
 use crate::sys;
 use crate::sys::files::text_file;
 
@@ -20,7 +21,9 @@ pub(in crate::metadata) fn read(tls: &TlsOptions) -> Result<etcd_client::TlsOpti
     };
     let mut settings = etcd_client::TlsOptions::new();
     if let Some(ca) = &tls.ca {
-        settings = settings.ca_certificate(Certificate::from_pem(pem(ca)?));
+        let text = pem(ca)?;
+        check_authorities(&text).map_err(|error| Error::InvalidArgs(format!("{}: {error}", ca.display())))?;
+        settings = settings.ca_certificate(Certificate::from_pem(text));
     }
     if let Some((certificate, key)) = &tls.identity {
         settings = settings.identity(Identity::from_pem(pem(certificate)?, pem(key)?));
@@ -29,4 +32,26 @@ pub(in crate::metadata) fn read(tls: &TlsOptions) -> Result<etcd_client::TlsOpti
         settings = settings.domain_name(name);
     }
     Ok(settings)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn file_of_authorities_that_is_cut_off_or_has_none_is_an_error_with_its_path() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("ca.pem");
+        let cases = [
+            ("-----BEGIN CERTIFICATE-----\nMIIB\n", "ends before its END line"),
+            ("text\n", "there is no certificate"),
+        ];
+        for (text, cause) in cases {
+            std::fs::write(&path, text).unwrap();
+            let tls = TlsOptions { ca: Some(path.clone()), identity: None, server_name: None };
+
+            let error = read(&tls).unwrap_err().to_string();
+            assert!(error.contains("ca.pem: ") && error.contains(cause), "{error}");
+        }
+    }
 }

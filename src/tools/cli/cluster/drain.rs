@@ -17,7 +17,7 @@ const WAIT: Duration = Duration::from_secs(120);
 Examples:
   ketcd cluster drain 2
   ketcd cluster drain 2 --wait 10m && systemctl restart ketcd
-  ketcd cluster drain 2 --undo
+  ketcd cluster drain 2 --undo                   # also a restart does not end a drain
   ketcd cluster drain 5 --replicas --wait        # before broker 5 is removed
 
 With --replicas, the controller moves max.moving.partitions partitions at a time, even after this command has ended.")]
@@ -163,7 +163,9 @@ fn sentence(drained: &Drained, replicas: bool) -> String {
         (true, _) if replicas => {
             format!("broker {broker} is being emptied; it has {}", count(*held, "replica"))
         }
-        (true, 0) => format!("broker {broker} is drained: it leads nothing"),
+        (true, 0) => format!(
+            "broker {broker} is drained: it leads nothing, also after a restart, until `ketcd cluster drain {broker} --undo`"
+        ),
         (true, leaders) => format!(
             "broker {broker} is draining; it leads {} that no other broker can lead now",
             count(*leaders, "partition")

@@ -197,7 +197,7 @@ ID  ADDRESS         RACK  LEADERS  DISK     STATE
 cluster dev-7f3a  NOT HEALTHY  1 broker  1 topic  1 partition  1 under-replicated  1 under min ISR  1 without leader
   ! no controller is elected. Replicas are not replaced or rebalanced. Check etcd: `etcdctl endpoint status --cluster`.
   ! broker 0 cannot be reached at localhost:9092. Clients on this machine cannot use the partitions that it leads. Run `ketcd doctor`.
-  ! broker 7 is offline: it has replicas and is not registered. The cluster waits for it. Start it. If it is permanently gone, run `ketcd cluster drain 7 --replicas --wait`.
+  ! broker 7 is offline: it has replicas and is not registered. Its replicas are out of sync. Start it. If it is permanently gone, add a broker if too few remain, and run `ketcd cluster drain 7 --replicas --wait`.
   ! broker 8 is offline: it was last seen at old:9092. The cluster waits for it. Start it. If it is permanently gone, run `ketcd cluster unregister 8`.
   ! broker 0: /a is full
   ! 1 partition without a leader: t-0. Clients can neither write nor read there. See `ketcd why t-0`.

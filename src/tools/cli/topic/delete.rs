@@ -47,10 +47,15 @@ struct Deleted {
 }
 
 /// Runs the command.
-pub async fn run(args: DeleteArgs) -> Outcome {
+pub async fn run(mut args: DeleteArgs) -> Outcome {
+    // A broker refuses a request that names a topic twice.
+    let mut named = BTreeSet::new();
+    args.topics.retain(|topic| named.insert(topic.clone()));
+
     let all: Vec<String> =
         args.topics.iter().cloned().chain(args.ids.iter().map(ToString::to_string)).collect();
-    let what = format!("delete {} and all records in it", all.join(", "));
+    let pronoun = if all.len() == 1 { "it" } else { "them" };
+    let what = format!("delete {} and all records in {pronoun}", all.join(", "));
     // A usage error is reported before an unreachable broker.
     let connected = connect_to_delete(&args.common.connect).await;
     let mut cluster = connected.or_else(|error| can_confirm(args.yes, &what).and(Err(error)))?;

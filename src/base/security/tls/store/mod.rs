@@ -14,6 +14,8 @@ use super::{Passwords, Pem, TlsError, certificate};
 use crate::security::Secret;
 use crate::sys;
 
+pub use pem::check_authorities;
+
 /// Largest file that is read.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 /// First bytes of a JCEKS store.

@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::pem::{self, PemObject as _};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 
 use super::{KeyAndChain, Password, Trusted, encryption};
@@ -32,13 +32,31 @@ pub fn trusted(text: &str) -> Result<Trusted, TlsError> {
     let plain = Sections::of(text).plain;
     let lists = CertificateRevocationListDer::pem_slice_iter(plain.reveal().as_bytes());
     let revocation_lists =
-        lists.collect::<Result<_, _>>().map_err(|error| TlsError::malformed("a revocation list", error));
+        lists.collect::<Result<_, _>>().map_err(|error| malformed("a revocation list", error));
     Ok(Trusted { authorities: certificates(&plain)?, peers: Vec::new(), revocation_lists: revocation_lists? })
 }
 
 fn certificates(text: &Secret) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let all = CertificateDer::pem_slice_iter(text.reveal().as_bytes()).collect::<Result<_, _>>();
-    all.map_err(|error| TlsError::malformed("a certificate", error))
+    all.map_err(|error| malformed("a certificate", error))
+}
+
+fn malformed(what: &'static str, error: pem::Error) -> TlsError {
+    match error {
+        // The library would print the marker as a list of numbers.
+        pem::Error::MissingSectionEnd { .. } => {
+            TlsError::malformed(what, "the file ends before its END line")
+        }
+        other => TlsError::malformed(what, other),
+    }
+}
+
+/// Checks a file of CAs for a library that would fail only when it connects, and without naming the file.
+pub fn check_authorities(text: &str) -> Result<(), TlsError> {
+    if certificates(&Sections::of(text).plain)?.is_empty() {
+        return Err(TlsError::Missing("certificate"));
+    }
+    Ok(())
 }
 
 /// A PEM text, split into what rustls can read and what it cannot.

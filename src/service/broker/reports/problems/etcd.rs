@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::broker::election::after_restore::is_newer_than_etcd;
 use crate::broker::reports::Reports;
 use crate::client::reports::{Message, Problem, ProblemKind};
+use crate::config::EtcdEndpoints;
 use crate::metadata::keys::Key;
 use crate::metadata::{EtcdDatabase, RESTORE_HINT, SessionState};
 use crate::types::words::{count, count_with_first};
@@ -14,7 +15,7 @@ impl Reports {
     pub(super) fn of_etcd(&self) -> impl Iterator<Item = Problem> {
         let database = self.cx.metadata.etcd_database();
         let problems = [
-            of_session(&self.cx.metadata.session(), &database),
+            of_session(&self.cx.metadata.session(), &database, || self.restore_options()),
             full_database(&database),
             weak_members(&database.weak_members),
             database.is_corrupt.then(corrupt_member),
@@ -26,6 +27,17 @@ impl Reports {
         problems.into_iter().flatten()
     }
 
+    /// Without them, `ketcd meta restore` would write the metadata where no broker reads it.
+    fn restore_options(&self) -> String {
+        let etcd = &self.cx.broker_config().etcd;
+        match &etcd.endpoints {
+            EtcdEndpoints::Servers(endpoints) => {
+                format!("--etcd {} --prefix {}", endpoints.join(","), etcd.prefix)
+            }
+            EtcdEndpoints::Embedded { .. } => format!("--data DIR --prefix {}", etcd.prefix),
+        }
+    }
+
     /// Number of replicas on this broker that have newer leader epochs than etcd, and wait until an operator accepts that.
     pub fn rolled_back_replicas(&self) -> usize {
         let image = self.cx.image();
@@ -33,23 +45,29 @@ impl Reports {
     }
 }
 
-fn of_session(session: &SessionState, database: &EtcdDatabase) -> Option<Problem> {
+fn of_session(
+    session: &SessionState,
+    database: &EtcdDatabase,
+    restore_options: impl FnOnce() -> String,
+) -> Option<Problem> {
     match session.outage {
-        Some(_) if session.is_refused => Some(refused_state(session)),
+        _ if session.is_refused => Some(refused_state(session, &restore_options())),
         Some(outage) => Some(unreachable(session, outage)),
         None if session.fenced => Some(fenced(session, database)),
         None => None,
     }
 }
 
-/// The outage of an etcd that comes back empty or older lasts until an operator acts, although etcd responds.
-fn refused_state(session: &SessionState) -> Problem {
+/// etcd responds, but is empty or has older metadata. That lasts until an operator acts.
+fn refused_state(session: &SessionState, restore_options: &str) -> Problem {
+    let why = session.why.as_deref().unwrap_or_default();
+    let kind = if session.outage.is_some() { ProblemKind::EtcdUnreachable } else { ProblemKind::Fenced };
     Message {
         fact: "this broker refuses the metadata in etcd",
-        consequence: "produce with acks=all and fetch go on. Changes and failovers wait",
-        repair: session.why.as_deref().unwrap_or_default(),
+        consequence: "fetch and produce with acks=all go on, unless other brokers take over. Changes and failovers wait",
+        repair: &format!("{why}. Give the command these options: {restore_options}"),
     }
-    .of(ProblemKind::EtcdUnreachable, 1)
+    .of(kind, 1)
 }
 
 fn unreachable(session: &SessionState, outage: Duration) -> Problem {
@@ -223,7 +241,8 @@ mod tests {
     #[test]
     fn etcd_outage_is_one_problem_before_and_after_session_ends() {
         let kind = |outage, fenced| {
-            of_session(&session(outage, fenced), &EtcdDatabase::default()).map(|problem| problem.kind)
+            of_session(&session(outage, fenced), &EtcdDatabase::default(), String::new)
+                .map(|problem| problem.kind)
         };
         assert_eq!(kind(None, false), None);
         assert_eq!(kind(Some(1), false), Some(ProblemKind::EtcdUnreachable));
@@ -232,12 +251,20 @@ mod tests {
     }
 
     #[test]
-    fn etcd_that_comes_back_empty_is_not_called_unreachable() {
-        let why = Some("etcd holds cluster none; run `ketcd meta restore`".to_owned());
-        let session = SessionState { why, is_refused: true, ..session(Some(30), true) };
+    fn refused_etcd_is_not_called_unreachable_and_its_restore_names_the_cluster() {
+        for (outage, kind) in [(Some(30), ProblemKind::EtcdUnreachable), (None, ProblemKind::Fenced)] {
+            let why = Some("etcd holds cluster none. Run `ketcd meta restore DIR`".to_owned());
+            let session = SessionState { why, is_refused: true, ..session(outage, true) };
 
-        let text = of_session(&session, &EtcdDatabase::default()).unwrap().text;
-        assert!(text.ends_with("run `ketcd meta restore`.") && !text.contains("unreachable"), "{text}");
+            let options = || "--prefix /ketcd/prod".to_owned();
+            let problem = of_session(&session, &EtcdDatabase::default(), options).unwrap();
+            assert_eq!(problem.kind, kind);
+            assert!(
+                problem.text.ends_with("--prefix /ketcd/prod.") && !problem.text.contains("unreachable"),
+                "{}",
+                problem.text
+            );
+        }
     }
 
     #[test]

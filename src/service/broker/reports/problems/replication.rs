@@ -40,7 +40,8 @@ impl Reports {
         let problem = Message {
             fact: &broken.join("; "),
             consequence: "replicas on such a link leave the ISR",
-            repair: "check firewalls, network policies, proxies and the MTU between them",
+            repair: "if a login or a TLS handshake fails, correct sasl.jaas.config or the certificates. Otherwise check firewalls, network \
+                     policies, proxies and the MTU between the brokers",
         }
         .of(ProblemKind::BrokersUnreachable, broken.len());
         Some(problem)
