@@ -236,7 +236,7 @@ REPLICA  BROKER STATE  ISR/ELR  DATA        ROLE
 3        draining      isr      maybe lost  -
 
 TIME                      CHANGED BY  CHANGE
-2023-11-14T22:13:20.000Z  me          created topic or-ders with 1 partitions
+2023-11-14T22:13:20.000Z  me          created topic or-ders with 1 partition
 "
         );
     }

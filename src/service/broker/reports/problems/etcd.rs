@@ -104,7 +104,7 @@ fn full_database(database: &EtcdDatabase) -> Option<Problem> {
     let size = database.size_bytes;
     let repair = format!(
         "raise --quota-backend-bytes. Or run `etcdctl compact {} --physical`, and `etcdctl defrag` for each member. Take the leader \
-         last, after `etcdctl move-leader`",
+         last, after etcdctl move-leader",
         database.revision
     );
 
