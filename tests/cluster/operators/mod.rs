@@ -133,7 +133,15 @@ impl Operator {
 
     /// Runs a command that must succeed, and returns all that it has printed.
     fn run(&self, line: &str) -> String {
-        let CommandOutput { code, stdout, stderr } = self.attempt(line);
+        let CommandOutput { code, stdout, stderr } = harness::eventually_blocking("etcd responds", || {
+            let output = self.attempt(line);
+            // On a busy machine etcd may stall for longer than a request waits. The operator then does what the error advises.
+            if output.stderr.contains("nothing was changed, retry when it is back") {
+                Err(output.stderr)
+            } else {
+                Ok(output)
+            }
+        });
         println!("$ ketcd {line}\n{stdout}{stderr}");
         assert_eq!(code, 0, "{line}: {stdout}{stderr}");
         stdout + &stderr
