@@ -104,10 +104,9 @@ async fn transactions_begin_when_every_broker_knows_them() {
     let mut peer = connect(&broker.address).await;
     let mut etcd = Client::connect([broker.etcd()], None).await.unwrap();
     let earlier = register_earlier_version(&mut etcd).await;
-    eventually("the image with broker 77", async || {
-        set(&mut peer, 2, UPGRADE, true).await.0 != ErrorCode::None
-    })
-    .await;
+    // A refusal of UpdateFeatures would not show that: it may have another cause, or come from a later image than that of the handlers.
+    let knows_earlier = async || broker.node().broker().image().brokers.keys().any(|id| id.get() == 77);
+    eventually("the image with broker 77", knows_earlier).await;
     let mut find = async || {
         let find = FindCoordinatorRequest::default().with_key_type(1).with_coordinator_keys(vec![text("x")]);
         let found = peer.call_at(&find, 4).await.unwrap().coordinators.remove(0);
