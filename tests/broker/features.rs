@@ -104,7 +104,7 @@ async fn transactions_begin_when_every_broker_knows_them() {
     let mut peer = connect(&broker.address).await;
     let mut etcd = Client::connect([broker.etcd()], None).await.unwrap();
     let earlier = register_earlier_version(&mut etcd).await;
-    // A refusal of UpdateFeatures would not show that: it may have another cause, or come from a later image than that of the handlers.
+    // A refusal of UpdateFeatures would not show that: it may have another cause, such as a slow etcd.
     let knows_earlier = async || broker.node().broker().image().brokers.keys().any(|id| id.get() == 77);
     eventually("the image with broker 77", knows_earlier).await;
     let mut find = async || {
