@@ -5,9 +5,11 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use harness::bucket::{Call, Kind};
-use harness::cluster::Options;
+use harness::cluster::{Options, PREFIX};
 use harness::program::{self, CommandOutput};
-use harness::{Bucket, Cluster, Wait, block_on, client, eventually_blocking, pause_blocking, skip};
+use harness::{
+    Bucket, Cluster, Wait, block_on, client, eventually, eventually_blocking, pause_blocking, skip,
+};
 use ketcd::client::messages::BrokerId;
 use ketcd::client::messages::create_topics_request::CreatableReplicaAssignment;
 use serde_json::Value;
@@ -161,6 +163,18 @@ impl Tiered {
         client::until_all(&self.cluster.answering(), "t", &format!("broker {id} leads"), leads).await;
     }
 
+    /// Waits until the record of a partition in etcd says that `offset` was copied.
+    pub async fn until_etcd_knows_of_copy(&self, offset: i64) {
+        let mut etcd = self.cluster.etcd.client().await;
+        eventually(&format!("etcd knows that offset {offset} was copied"), async || {
+            let all = etcd.get(PREFIX, Some(etcd_client::GetOptions::new().with_prefix())).await.unwrap();
+            let mut values =
+                all.kvs().iter().flat_map(|entry| serde_json::from_slice::<Value>(entry.value()));
+            values.any(|value| value["copied_end"]["offset"].as_i64() > Some(offset))
+        })
+        .await;
+    }
+
     /// Waits until `cluster health` has this problem, and returns its text.
     pub fn until_problem(&self, kind: &str) -> String {
         let wait = Wait::until(&format!("health has the problem {kind}"));
@@ -225,6 +239,11 @@ impl Tiered {
         let objects: Vec<_> = self.objects().into_iter().map(|name| (self.bucket.get(&name), name)).collect();
         objects.iter().for_each(|(_, name)| self.bucket.delete(name));
         objects
+    }
+
+    /// Puts back what [`Tiered::remove_folder`] has returned.
+    pub fn put_back(&self, objects: &[(Bytes, String)]) {
+        objects.iter().for_each(|(content, name)| self.bucket.put(name, content.clone()));
     }
 
     /// Flips a bit of an object, and returns its content from before.

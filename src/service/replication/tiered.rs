@@ -1,10 +1,14 @@
 //! What the record of a tiered partition tells its next leader: whether it must compare its log with the bucket before it begins (rule R6),
-//! and whether there must be a manifest (rule R7). Pure.
+//! and what manifest there must be (rule R7). Pure.
+
+use std::ops::Range;
 
 use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaData, ReplicaEntry};
+use crate::metadata::keys::CopiedEnd;
 use crate::metadata::txn::partition_ref::PartitionRef;
 use crate::metadata::txn::partitions::{PartitionChange, Precondition};
-use crate::types::{BrokerId, LeaderEpoch};
+use crate::tier::plan;
+use crate::types::{BrokerId, LeaderEpoch, Offset};
 
 /// Whether the record allows that the log of its `leader` lacks committed records.
 pub fn may_lack_records(image: &ClusterImage, state: &PartitionImage, leader: BrokerId) -> bool {
@@ -41,8 +45,23 @@ pub fn note_recovery(
     })
 }
 
-/// The change by which `me` records that the tier's `generation` has a manifest. `None` if the record says so already.
-pub fn note_manifest(at: PartitionRef<'_>, me: ReplicaEntry, generation: u32) -> Option<PartitionChange> {
-    at.found().filter(|(_, state)| state.manifest_in != Some(generation))?;
-    at.change(vec![Precondition::BrokerEpochCurrent(me)], |value| value.manifest_in = Some(generation))
+/// The change by which `me` records that the tier's `generation` has a confirmed manifest with these `offsets`. `None` if the record says
+/// enough already.
+pub fn note_manifest(
+    at: PartitionRef<'_>,
+    me: ReplicaEntry,
+    generation: u32,
+    offsets: Range<Offset>,
+) -> Option<PartitionChange> {
+    let (_, state) = at.found()?;
+    let noted = state.copied_end_in(generation);
+    let offset = plan::copied_end_to_note(noted, offsets);
+    if state.manifest_in == Some(generation) && offset == noted {
+        return None;
+    }
+
+    at.change(vec![Precondition::BrokerEpochCurrent(me)], |value| {
+        value.manifest_in = Some(generation);
+        value.copied_end = (offset > Offset::ZERO).then_some(CopiedEnd { generation, offset });
+    })
 }

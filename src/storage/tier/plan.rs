@@ -247,6 +247,16 @@ pub fn first_gap(manifest: &Manifest, local_start: Offset) -> Option<Range<Offse
     if manifest.remote_segments.is_empty() { None } else { gaps(manifest, local_start).next() }
 }
 
+/// The end that the metadata should have for a confirmed manifest with these `offsets`, if it has `noted` one before.
+///
+/// A manifest that reaches this end lists a record that has not expired, so no leader takes a gap after it for the work of retention. Any
+/// such end will do, and so etcd gets one write for each period of retention instead of one for each commit.
+pub fn copied_end_to_note(noted: Offset, offsets: Range<Offset>) -> Offset {
+    let has_expired = noted <= offsets.start && !offsets.is_empty();
+    // A manifest ends earlier after a restore, or in a new bucket.
+    if has_expired || noted > offsets.end { offsets.end } else { noted }
+}
+
 /// How a leader's log relates to the bucket (rule R6).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Comparison {

@@ -1,6 +1,8 @@
 //! Restores from a bucket that lacks objects.
 
-use super::{TAKE_OVER, assert_prints, lose_everything, restore, start_brokers, until_announced};
+use super::{
+    TAKE_OVER, assert_prints, lose_everything, restore, start_brokers, until_announced, until_backup_has,
+};
 use crate::tiered::fixture::{Tiered, run};
 
 /// The restore stops, and says this, until the records are given up.
@@ -74,5 +76,18 @@ fn remote_segments_after_the_newest_manifest_are_named() {
         lose_everything(tiered).await;
         tiered.manifests().iter().skip(1).for_each(|name| tiered.bucket.delete(name));
         until_announced(tiered, &["t-0: a manifest for 3 later remote segments"]);
+    });
+}
+
+#[test]
+fn outdated_manifest_is_named_although_no_later_object_is_there() {
+    run(1, &[], async |tiered| {
+        tiered.create_evicted(&[1]).await;
+        until_backup_has(tiered, "copied_end");
+        lose_everything(tiered).await;
+
+        let first = tiered.manifests().remove(0);
+        tiered.objects().iter().filter(|name| **name != first).for_each(|name| tiered.bucket.delete(name));
+        until_announced(tiered, &["t-0: offsets from 0 on, and their manifest"]);
     });
 }

@@ -1,7 +1,5 @@
 //! What is absent from the bucket deletes nothing (rule R7), and what is damaged is not served (rule R8).
 
-use bytes::Bytes;
-use harness::cluster::PREFIX;
 use harness::{Bucket, eventually};
 use ketcd::protocol::records::batch::patch_crc;
 
@@ -12,12 +10,7 @@ use crate::tiered::partition::{FIRST_UNCOPIED, LOCAL_START, Partition};
 async fn create_and_stop(tiered: &mut Tiered) -> Partition {
     let partition = tiered.create_evicted(&[1]).await;
     tiered.until_only(&[0, 2, 4]);
-    let mut etcd = tiered.cluster.etcd.client().await;
-    eventually("etcd knows that the partition has a manifest", async || {
-        let all = etcd.get(PREFIX, Some(etcd_client::GetOptions::new().with_prefix())).await.unwrap();
-        all.kvs().iter().any(|entry| entry.value_str().is_ok_and(|value| value.contains("manifest_in")))
-    })
-    .await;
+    tiered.until_etcd_knows_of_copy(0).await;
     tiered.cluster.stop(1);
     partition
 }
@@ -69,7 +62,7 @@ fn bucket_that_was_emptied_gets_a_backup_again() {
         let partition = tiered.create_evicted(&[1]).await;
         let marker = tiered.bucket.list("store").remove(0);
         let is_current =
-            |name: &String| String::from_utf8_lossy(&tiered.bucket.get(name)).contains("manifest_in");
+            |name: &String| String::from_utf8_lossy(&tiered.bucket.get(name)).contains("copied_end");
         eventually("the backup has the last change", async || {
             tiered.bucket.list("backup").last().is_some_and(is_current)
         })
@@ -140,7 +133,7 @@ fn removed_folder_is_not_taken_for_an_empty_tier_and_can_be_put_back() {
         let partition = create_and_stop(tiered).await;
         let objects = tiered.remove_folder();
         assert_tiering_stops(tiered, &partition, "is missing").await;
-        objects.into_iter().for_each(|(content, name)| tiered.bucket.put(&name, content));
+        tiered.put_back(&objects);
         assert_tiering_continues(tiered, &partition).await;
     });
 }
@@ -162,20 +155,17 @@ fn outdated_copy_of_a_folder_is_left_alone_until_the_rest_comes_back() {
     run(1, &[], async |tiered| {
         let partition = create_and_stop(tiered).await;
         let outdated = tiered.remove_folder();
-        let put_back = |tiered: &Tiered, objects: &[(Bytes, String)]| {
-            objects.iter().for_each(|(content, name)| tiered.bucket.put(name, content.clone()));
-        };
-        put_back(tiered, &outdated);
+        tiered.put_back(&outdated);
         tiered.cluster.restart(1).await;
         partition.write(7..11).await;
         partition.until_local_start(10).await;
         tiered.until_only(&[0, 2, 4, 6, 8]);
         tiered.cluster.stop(1);
         let current = tiered.remove_folder();
-        put_back(tiered, &outdated);
+        tiered.put_back(&outdated);
         tiered.cluster.restart(1).await;
         assert!(tiered.until_problem("remote_storage_failing").contains("before offset 10 are missing"));
-        put_back(tiered, &current);
+        tiered.put_back(&current);
         partition.assert_has(0..11).await;
         tiered.until_healthy();
     });

@@ -5,4 +5,5 @@ mod damage;
 mod missing;
 mod outages;
 mod proxy;
+mod unfinished_copy;
 mod uploads;

@@ -133,9 +133,13 @@ impl Partition {
             broker_epoch: applied.me.epoch,
             count: 0,
         };
-        let had_manifest = applied.state.manifest_in == Some(tier.generation());
+        let expected = Expected {
+            had_manifest: applied.state.manifest_in == Some(tier.generation()),
+            copied_end: applied.state.copied_end_in(tier.generation()),
+            is_restored: applied.image.is_restored_from_bucket(),
+        };
+
         self.request_isr_check();
-        let expected = Expected { had_manifest, is_restored: applied.image.is_restored_from_bucket() };
         Some(tier.lead(Leadership { log: Arc::clone(&self.log), term, expected, listener: self.downgrade() }))
     }
 
@@ -272,12 +276,7 @@ impl Partition {
         let leader = tier.leader()?;
         let at = image.at(self.topic_id, self.name.partition);
         let recovery = |is_recovering| tiered::note_recovery(at, me, assigned.role.epoch(), is_recovering);
-        let manifest = || {
-            if leader.manifest().is_none() || image.is_store_read_only() {
-                return None;
-            }
-            tiered::note_manifest(at, me, tier.generation())
-        };
+        let manifest = || tiered::note_manifest(at, me, tier.generation(), leader.confirmed_offsets()?);
         match &*self.active.lock() {
             ActiveRole::Starting(Start { waits_for: Some(_), .. }) => recovery(true),
             ActiveRole::Single => recovery(false).or_else(manifest),
@@ -288,7 +287,7 @@ impl Partition {
 }
 
 impl Listener for Partition {
-    fn claimed(&self) {
+    fn manifest_changed(&self) {
         self.request_isr_check();
     }
 

@@ -108,7 +108,7 @@ impl Leader {
             next_step().await;
             self.apply_retention(&mut fence);
             self.copy(&mut fence).await;
-            match fence.commit(&self.shared.store).await {
+            match self.commit(&mut fence).await {
                 Ok(()) => drop(self.manifest.replace(Some(Arc::clone(fence.wanted())))),
                 Err(TierError::Fenced(_)) => self.shared.counters.borrow_mut().fenced += 1,
                 Err(_) => {}
@@ -122,7 +122,11 @@ impl Leader {
 
     async fn claim(&self, fence: &mut Fence) -> Result<(), TierError> {
         let shared = &self.shared;
-        let expected = Expected { had_manifest: shared.had_manifest.get(), is_restored: false };
+        let expected = Expected {
+            had_manifest: shared.had_manifest.get(),
+            copied_end: shared.copied_end.get(),
+            is_restored: false,
+        };
         let has_manifest = fence.claim(&shared.store).await?;
 
         let local = self.log.borrow().local(fence.wanted().end);
@@ -138,8 +142,17 @@ impl Leader {
             checked => checked?,
         }
 
+        fence.keep_unlisted_if_outdated(expected);
+        self.commit(fence).await
+    }
+
+    async fn commit(&self, fence: &mut Fence) -> Result<(), TierError> {
+        let shared = &self.shared;
         fence.commit(&shared.store).await?;
+
+        let manifest = fence.wanted();
         shared.had_manifest.set(true);
+        shared.copied_end.update(|noted| plan::copied_end_to_note(noted, manifest.start..manifest.end));
         Ok(())
     }
 

@@ -12,7 +12,7 @@ use super::leader::{LIMITS, Leader, Log, PREFIX, Record, index};
 use super::store::SimStore;
 use crate::config::{StoreConfig, TopicConfig};
 use crate::tier::{Manifest, Version, plan};
-use crate::types::Millis;
+use crate::types::{Millis, Offset};
 
 const STEPS_WITH_FAULTS: usize = 1_500;
 /// Enough for a leader to finish all work if the store works.
@@ -44,6 +44,7 @@ pub struct Shared {
     pub store_config: StoreConfig,
     /// What etcd knows.
     pub had_manifest: Cell<bool>,
+    pub copied_end: Cell<Offset>,
     pub now: Cell<Millis>,
     /// Retention has rightly deleted the records before this offset.
     pub expired_end: Cell<usize>,
@@ -79,6 +80,7 @@ impl World {
             config,
             store_config: StoreConfig::default(),
             had_manifest: false.into(),
+            copied_end: Offset::ZERO.into(),
             now: 0.into(),
             expired_end: 0.into(),
             evicted_end: 0.into(),
@@ -319,6 +321,11 @@ impl World {
             self.start_leader(Log::default(), true);
         } else {
             self.elect_in_sync();
+            // A copy of the bucket brings the manifests back before the remote segments.
+            if self.random.chance(30) {
+                let store = &self.shared.store;
+                store.names(&format!("{PREFIX}/pieces")).iter().for_each(|name| store.lose(name));
+            }
         }
         for _ in 0..STEPS_TO_SETTLE {
             self.tasks.retain_mut(|task| task.now_or_never().is_none());

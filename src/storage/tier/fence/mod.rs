@@ -232,7 +232,7 @@ impl Fence {
         }
     }
 
-    /// To be called when an operator gives up a lost manifest.
+    /// To be called when the partition goes on without a lost manifest.
     pub(super) fn keep_unlisted_remote_segments(&mut self) {
         Arc::make_mut(&mut self.wanted).keeps_unlisted_before = Some(self.version);
     }

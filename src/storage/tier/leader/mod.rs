@@ -44,8 +44,8 @@ pub struct Leadership {
 
 /// What the partition learns from the store's threads.
 pub trait Listener: Send + Sync {
-    /// The manifest is known now.
-    fn claimed(&self);
+    /// The manifest is known now, or [`TierLeader::confirmed_offsets`] has changed.
+    fn manifest_changed(&self);
     /// Reads that had to wait can go on.
     fn readable(&self);
     /// The local log begins later.
@@ -62,6 +62,7 @@ pub struct TierLeader {
     fence: tokio::sync::Mutex<Fence>,
     /// The confirmed manifest, without what retention has deleted since.
     manifest: ArcSwapOption<Manifest>,
+    confirmed_offsets: Mutex<Option<Range<Offset>>>,
     status: Mutex<Status>,
     ahead: Mutex<ReadAhead>,
     changed: Arc<Notify>,
@@ -130,6 +131,7 @@ impl TierLeader {
         let leader = Arc::new(Self {
             fence: Fence::new(prefix.clone(), term, Limits::default()).into(),
             manifest: ArcSwapOption::empty(),
+            confirmed_offsets: Mutex::default(),
             status: Mutex::default(),
             ahead: Mutex::default(),
             changed: Arc::clone(&changed),
@@ -175,6 +177,11 @@ impl TierLeader {
 
     pub fn manifest(&self) -> Option<Arc<Manifest>> {
         self.manifest.load_full()
+    }
+
+    /// The offsets of the manifest that this leader has last committed. `None` before the first commit, and so in a rehearsal.
+    pub fn confirmed_offsets(&self) -> Option<Range<Offset>> {
+        self.confirmed_offsets.lock().clone()
     }
 
     pub fn status(&self) -> Status {
@@ -283,6 +290,12 @@ impl TierLeader {
     async fn commit(&self, fence: &mut Fence) -> TierResult {
         fence.commit(&self.storage.store).await?;
         self.publish(fence.wanted());
+
+        let offsets = fence.wanted().start..fence.wanted().end;
+        let before = self.confirmed_offsets.lock().replace(offsets.clone());
+        if before != Some(offsets) {
+            self.listener.upgrade().inspect(|listener| listener.manifest_changed());
+        }
         Ok(())
     }
 
@@ -291,7 +304,7 @@ impl TierLeader {
         if self.manifest.load().as_ref().is_none_or(|known| !Arc::ptr_eq(known, manifest)) {
             let is_first = self.manifest.swap(Some(Arc::clone(manifest))).is_none();
             if is_first {
-                self.listener.upgrade().inspect(|listener| listener.claimed());
+                self.listener.upgrade().inspect(|listener| listener.manifest_changed());
                 (self.wake)();
             }
         }

@@ -143,6 +143,7 @@ impl Rounds<'_> {
 
         let planner = self.planner(fence.wanted()).await?;
         fence.check_claim(&leader.storage.store, has_manifest, leader.expected, planner).await?;
+        fence.keep_unlisted_if_outdated(leader.expected);
         leader.commit(fence).await
     }
 

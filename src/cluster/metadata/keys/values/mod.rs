@@ -14,7 +14,7 @@ use super::Position;
 use crate::security::authorizer::AclEntry;
 use crate::types::mutation::{Mutation, mutated};
 use crate::types::{
-    BrokerEpoch, BrokerId, LeaderEpoch, Location, Millis, PartitionEpoch, TopicId, TopicName,
+    BrokerEpoch, BrokerId, LeaderEpoch, Location, Millis, Offset, PartitionEpoch, TopicId, TopicName,
 };
 
 /// A replica in an ISR or ELR: a broker and its broker epoch.
@@ -369,12 +369,23 @@ pub struct PartitionImage {
     /// a loss, and not a new tier (rule R7).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub manifest_in: Option<u32>,
+    /// A manifest that ends earlier is outdated (rule R7).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copied_end: Option<CopiedEnd>,
     /// Why the record was last changed.
     #[serde(default)]
     pub why: String,
     /// `mod_revision` of the record; 0 while there is none. Not in its value.
     #[serde(skip)]
     pub partition_epoch: PartitionEpoch,
+}
+
+/// The end of a manifest that a leader has confirmed. Later manifests may end later.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopiedEnd {
+    /// That of the topic's tier. Earlier versions keep this value when they change `manifest_in`.
+    pub generation: u32,
+    pub offset: Offset,
 }
 
 /// What the controller needs to move replicas back.
@@ -394,6 +405,14 @@ pub struct Substitute {
 }
 
 impl PartitionImage {
+    /// The offset that the newest manifest in this `generation` of the tier is known to reach.
+    pub fn copied_end_in(&self, generation: u32) -> Offset {
+        match self.copied_end {
+            Some(end) if end.generation == generation => end.offset,
+            _ => Offset::ZERO,
+        }
+    }
+
     /// The substitutes among `replicas`, which are those of this partition before or after its reassignment.
     pub fn substitutes(&self, replicas: &[BrokerId]) -> impl Iterator<Item = Substitute> {
         let is_current =

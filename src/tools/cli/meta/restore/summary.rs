@@ -103,12 +103,17 @@ fn missing(Contents { image, partitions, .. }: &Contents) -> Vec<String> {
             ));
         }
 
+        let generation = image.tier_generation(topic.id);
+        let is_outdated = copied.offsets.end < state.copied_end_in(generation).get();
         if copied.unlisted_remote_segments > 0 {
             let remote_segments = count(copied.unlisted_remote_segments, "later remote segment");
             lines.push(format!("{name}: a manifest for {remote_segments}; unless their upload has just ended, bring the newest manifest back first"));
+        } else if is_outdated && matches!(copied.manifest, ManifestState::Intact) {
+            let end = copied.offsets.end;
+            lines.push(format!("{name}: offsets from {end} on, and their manifest; if the bucket is a copy, complete that first"));
         }
 
-        let had_manifest = state.manifest_in == Some(image.tier_generation(topic.id));
+        let had_manifest = state.manifest_in == Some(generation);
         let error = match &copied.manifest {
             ManifestState::Lost(error) => error.clone(),
             ManifestState::Absent if had_manifest => TierError::NoManifest(copied.folder.clone()),
