@@ -89,21 +89,22 @@ impl<'a> Sections<'a> {
 }
 
 fn decrypt(body: &str, password: Password<'_>) -> Result<PrivateKeyDer<'static>, TlsError> {
-    let malformed = || TlsError::MalformedEncryptedKey;
     let decode = |words: std::str::SplitWhitespace<'_>| {
-        STANDARD.decode(words.collect::<String>()).map_err(|_| malformed())
+        STANDARD.decode(words.collect::<String>()).map_err(|_| TlsError::MalformedEncryptedKey)
     };
     let key = match body.split_once(CIPHER_HEADER) {
         None => encryption::decrypt_key(&decode(body.split_whitespace())?, password)?,
         Some((_, rest)) => {
             let mut words = rest.split_whitespace();
-            let (cipher, iv) =
-                words.next().and_then(|header| header.split_once(',')).ok_or_else(malformed)?;
-            let iv = from_hexadecimal(iv).ok_or_else(malformed)?;
+            let (cipher, iv) = words
+                .next()
+                .and_then(|header| header.split_once(','))
+                .ok_or(TlsError::MalformedEncryptedKey)?;
+            let iv = from_hexadecimal(iv).ok_or(TlsError::MalformedEncryptedKey)?;
             encryption::decrypt_traditional_key(cipher, &iv, &decode(words)?, password)?
         }
     };
-    PrivateKeyDer::try_from(key.to_vec()).map_err(|_| malformed())
+    PrivateKeyDer::try_from(key.to_vec()).map_err(|_| TlsError::MalformedEncryptedKey)
 }
 
 fn from_hexadecimal(text: &str) -> Option<Vec<u8>> {

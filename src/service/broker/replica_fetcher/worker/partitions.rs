@@ -46,12 +46,6 @@ impl Worker {
     pub(super) fn apply_changes(&mut self) -> bool {
         let mut has_new_epoch = false;
         for (key, followed) in self.inbox.take_partitions() {
-            if let Some(entry) = self.partitions.get(&key)
-                && let FetchState::Pausing(until) = entry.state
-            {
-                self.pausing.remove(&(until, key));
-            }
-
             match followed {
                 Some(followed) => {
                     let state = self.put_partition(key, followed);
@@ -65,6 +59,8 @@ impl Worker {
 
     /// Adds a partition, or replaces its role. Returns the state in which it continues.
     fn put_partition(&mut self, key: PartitionId, followed: Followed) -> FetchState {
+        self.cancel_pause(key);
+
         let old = self.partitions.get(&key);
         let is_stopped = self.shared.stopped.lock().contains(&key);
         let state = if is_stopped {
@@ -94,12 +90,8 @@ impl Worker {
     }
 
     pub(super) fn remove_partition(&mut self, key: PartitionId) {
-        // The end of its pause would otherwise change its state if it is followed again.
-        if let Some(removed) = self.partitions.remove(&key)
-            && let FetchState::Pausing(until) = removed.state
-        {
-            self.pausing.remove(&(until, key));
-        }
+        self.cancel_pause(key);
+        self.partitions.remove(&key);
         self.inbox.failures.lock().forget_partition(key);
         self.session.forget(key);
     }
@@ -111,6 +103,15 @@ impl Worker {
         }
         self.pausing.insert((until, key));
         self.session.forget(key);
+    }
+
+    /// The end of the pause would otherwise change the state that the partition has by then.
+    fn cancel_pause(&mut self, key: PartitionId) {
+        if let Some(entry) = self.partitions.get(&key)
+            && let FetchState::Pausing(until) = entry.state
+        {
+            self.pausing.remove(&(until, key));
+        }
     }
 
     pub(super) fn end_pauses(&mut self, now: Instant) {
