@@ -21,6 +21,7 @@ crate::on_every_server!(
     automatic_broker_id_was_never_used_before,
     broker_registers_again_after_its_lease_is_revoked,
     broker_registers_again_after_its_lease_expires_during_an_outage,
+    broker_whose_id_was_taken_during_an_outage_knows_why_it_stays_fenced,
     short_outage_keeps_registration,
     the_next_candidate_follows_the_controller,
     automatic_ids_are_unique,
@@ -174,6 +175,28 @@ async fn broker_registers_again_after_its_lease_expires_during_an_outage(server:
     let epoch = new_registration(&broker.metadata, old).await;
     broker.sees("itself", |image| image.brokers.get(&BrokerId(1)).is_some_and(|b| b.epoch == epoch)).await;
     broker.until("a good session", |metadata| metadata.session().reachable && !metadata.is_fenced()).await;
+}
+
+async fn broker_whose_id_was_taken_during_an_outage_knows_why_it_stays_fenced(server: &mut Server) {
+    let proxy = Proxy::to(server.port()).await;
+    let broker = Broker::start_with(&proxy.endpoint(), 1, default_limits).await;
+    proxy.cut();
+    server.client().await.lease_revoke(broker.metadata.session().lease).await.unwrap();
+    let other = Broker::start_with(&server.endpoint(), 1, |options| {
+        options.session_ttl = SESSION_TTL;
+        options.registration.host = "elsewhere".into();
+    })
+    .await;
+
+    proxy.heal();
+    let taken = Some(MetadataError::DuplicateNodeId { id: BrokerId(1), host: "elsewhere".into() });
+    broker.until("the refusal", |metadata| metadata.session().registration_error == taken).await;
+    broker.until("the end of the outage", |metadata| metadata.session().reachable).await;
+    assert!(broker.metadata.is_fenced());
+
+    other.metadata.close().await;
+    broker.until("a new registration", |metadata| !metadata.is_fenced()).await;
+    assert_eq!(broker.metadata.session().registration_error, None);
 }
 
 async fn short_outage_keeps_registration(server: &mut Server) {

@@ -115,6 +115,13 @@ async fn brokers_wait_for_the_restore_of_a_lost_etcd_and_enable_authentication_a
     starting.spawn();
     starting.wait_for_line(from, "the start waits for an operator");
     running.wait_for_line(0, "refused the state of etcd");
+    let options = format!("--etcd {} --prefix /ketcd/ketcd", etcd.endpoint());
+    eventually("health names the options of the restore", async || {
+        let health = running.run(&["cluster", "health"]).stdout;
+        health.contains(&options).then_some(()).ok_or(health)
+    })
+    .await;
+
     starting.freeze();
     let copy = starting.data().display().to_string();
     let endpoint = etcd.endpoint();
@@ -139,6 +146,8 @@ async fn running_cluster_stays_open_until_an_operator_enables_authentication() {
     let new = Broker::on_etcd(&data.path().join("2"), &etcd.endpoint(), &settings).started();
     client::create_topic(&old.bootstrap(), "before", 1, &[]).await;
     assert!(old.stop().success());
+    let is_warned = || new.run(&["cluster", "health"]).stdout.contains("etcd has authentication off");
+    eventually("health warns of the open etcd", async || is_warned()).await;
 
     let mut client = etcd.client().await;
     client.user_add("root", "secret", None).await.unwrap();
@@ -147,4 +156,5 @@ async fn running_cluster_stays_open_until_an_operator_enables_authentication() {
     client.auth_enable().await.unwrap();
     client::create_topic(&new.bootstrap(), "after", 1, &[]).await;
     assert_eq!(new.lines_with(0, "registration is gone"), 0, "the session went on:\n{}", new.output());
+    eventually("the warning ends", async || !is_warned()).await;
 }

@@ -124,6 +124,25 @@ async fn drain_of_a_broker_that_has_just_died_names_a_partition_that_it_cannot_m
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn invalid_setting_for_a_broker_that_has_just_died_is_named() {
+    let Some(mut brokers) = Brokers::start(&[]).await else { return };
+    brokers.kill(3);
+
+    let said = ask(&brokers, 1, "config set --broker 3 ketcd.draining=perhaps");
+    assert!(said.contains("perhaps"), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn health_warns_of_a_drain_of_leaderships_until_it_is_undone() {
+    let Some(brokers) = Brokers::start(&[]).await else { return };
+    ask(&brokers, 3, "cluster drain 3");
+    until_it_shows(&brokers, 1, "cluster health", &["  healthy", "ketcd cluster drain 3 --undo"]).await;
+
+    ask(&brokers, 3, "cluster drain 3 --undo");
+    eventually("the warning ends", async || !ask(&brokers, 1, "cluster health").contains("--undo")).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn health_names_the_commands_for_a_drained_broker() {
     let Some(mut brokers) = Brokers::start(&[]).await else { return };
     brokers.create_topic(1, "t", &[&[3, 1]], &[]).await;

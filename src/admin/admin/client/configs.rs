@@ -9,6 +9,9 @@ use crate::client::admin::replicas::MIN_IN_SYNC;
 use crate::client::reports::Report;
 use crate::config::ConfigSource;
 
+/// How Apache Kafka refuses to change another broker. The error code does not tell, because it is also that of an invalid value.
+const WRONG_BROKER: &str = "Unexpected broker id";
+
 impl Cluster {
     /// All keys of a resource, sorted by name.
     pub async fn describe_configs(&mut self, resource: &Resource) -> Outcome<Vec<ConfigValue>> {
@@ -51,8 +54,7 @@ impl Cluster {
         // ketcd also changes that of a stopped broker, which may still be listed for some seconds.
         let altered = configs::alter(&mut self.first, resource, changes).await;
         match (altered, not_reached) {
-            // That is how Apache Kafka refuses it.
-            (Err(refusal), Some(why)) if refusal.is(ErrorCode::InvalidRequest) => Err(why),
+            (Err(refusal), Some(why)) if refusal.to_string().contains(WRONG_BROKER) => Err(why),
             (altered, _) => Ok(altered?),
         }
     }

@@ -268,6 +268,14 @@ enumeration! {
         ///
         /// Repair: Give the broker's etcd user the role `root`, or upgrade etcd to 3.7.
         EtcdStatusRefused => "etcd_status_refused",
+        /// `etcd.user` is set, but etcd serves clients without a login. A broker with a client certificate for etcd does not check this.
+        ///
+        /// Repair: [Create the user, and enable authentication](security.md#tls-and-sasl-authentication-on-a-broker).
+        EtcdAuthenticationOff => "etcd_authentication_off",
+        /// This broker takes no leaderships, because an operator has drained it.
+        ///
+        /// Repair: After the [maintenance](operations.md#take-a-broker-out-of-service), run `ketcd cluster drain ID --undo`.
+        LeadershipsDrained => "leaderships_drained",
         /// The keys that check the tokens of OAUTHBEARER cannot be read again.
         ///
         /// Repair: Repair the provider, or correct `sasl.oauthbearer.jwks.endpoint.url`.
@@ -321,6 +329,8 @@ impl ProblemKind {
             | Self::ClockDiffers
             | Self::EtcdCompactionRefused
             | Self::EtcdStatusRefused
+            | Self::EtcdAuthenticationOff
+            | Self::LeadershipsDrained
             | Self::TokenKeysNotRead
             | Self::CertificateExpires
             | Self::CertificateNotReloaded

@@ -19,7 +19,7 @@ use crate::net;
 /// (`--grpc-keepalive-min-time`). Pings only detect dead connections; the deadlines of calls detect a frozen server.
 const PING_INTERVAL: Duration = Duration::from_secs(6);
 /// The key of a read that only shows how etcd responds.
-pub(super) const UNUSED_KEY: &str = "/ketcd";
+const UNUSED_KEY: &str = "/ketcd";
 
 /// The `host:port` of an endpoint; `None` if it is malformed.
 pub(in crate::metadata) fn address(endpoint: &str) -> Option<String> {
@@ -65,10 +65,15 @@ pub(super) async fn client(mut channel: Channel, token: Option<HeaderValue>) -> 
     Client::from_channel(channel, Some(options)).await.map_err(|error| CallError::of(error, true))
 }
 
+/// Reads a key that nobody writes.
+pub(super) async fn read(channel: Channel, token: Option<HeaderValue>) -> Result<(), CallError> {
+    let response = client(channel, token).await?.get(UNUSED_KEY, None).await;
+    response.map(drop).map_err(|error| CallError::of(error, true))
+}
+
 /// Waits until the member serves a read, or refuses it to this user.
 pub(super) async fn responds(channel: Channel, token: Option<HeaderValue>) -> Result<(), CallError> {
-    let read = client(channel, token).await?.get(UNUSED_KEY, None).await;
-    match read.map_err(|error| CallError::of(error, true)) {
+    match read(channel, token).await {
         // The embedded store calls a missing token invalid.
         Err(error @ CallError::Transient { .. }) if !error.needs_login() => Err(error),
         _ => Ok(()),

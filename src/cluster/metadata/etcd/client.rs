@@ -187,11 +187,7 @@ impl Connector {
     /// Whether etcd has authentication. A token does not show that: it may be from an etcd that was lost, and its successor ignores it.
     pub(super) async fn has_authentication(&self) -> Result<bool, CallError> {
         let channel = self.connection()?.channel;
-        let mut anonymous = channel::client(channel.clone(), None).await?;
-        let read = async move {
-            anonymous.get(channel::UNUSED_KEY, None).await.map_err(|error| CallError::of(error, true))
-        };
-        match self.0.response_time.within_timeout(Box::pin(read)).await {
+        match self.read_without_login(channel.clone()).await {
             None => return Err(CallError::timed_out("request")),
             Some(Err(error)) if error.needs_login() => return Ok(true),
             Some(_) => {}
@@ -202,6 +198,24 @@ impl Connector {
             self.0.login.forget(&identity);
         }
         Ok(self.0.login.identity(&channel, &self.0.response_time).await? != Identity::Anonymous)
+    }
+
+    /// Whether this broker has a user, but etcd is seen to serve anyone. A client certificate may stand for a user, and a new login for
+    /// each check would cost etcd too much, so with a certificate this is `false`.
+    pub(super) async fn is_login_ignored(&self) -> bool {
+        let options = &self.0.options;
+        let has_certificate = options.tls.as_ref().is_some_and(|tls| tls.identity.is_some());
+        if options.user.is_none() || has_certificate {
+            return false;
+        }
+
+        let Ok(connection) = self.connection() else { return false };
+        matches!(self.read_without_login(connection.channel).await, Some(Ok(())))
+    }
+
+    /// `None` after a timeout.
+    async fn read_without_login(&self, channel: Channel) -> Option<Result<(), CallError>> {
+        self.0.response_time.within_timeout(Box::pin(channel::read(channel, None))).await
     }
 
     /// Drops the current connection. Running calls keep it.

@@ -41,6 +41,8 @@ pub struct EtcdDatabase {
     pub status_refusal: Option<String>,
     /// Why etcd does not let this user compact its history, if the servers are dedicated to ketcd.
     pub compaction_refusal: Option<String>,
+    /// This broker has a user, but etcd has authentication off.
+    pub ignores_login: bool,
 }
 
 impl EtcdDatabase {
@@ -75,6 +77,7 @@ pub(in crate::metadata) async fn run(
             if let Some(compaction) = &mut compaction {
                 found.compaction_refusal = compaction.run(&context, found.revision).await;
             }
+            found.ignores_login = context.connector.is_login_ignored().await;
             log_changes(&database.borrow(), &found);
             database.send_replace(found);
         }

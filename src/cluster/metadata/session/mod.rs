@@ -41,7 +41,9 @@ pub struct SessionState {
     pub is_refused: bool,
     /// The deadline of the lease has passed, or the registration is gone: other brokers may treat this broker as dead.
     pub fenced: bool,
-    /// Time left until that deadline.
+    /// Why the last attempt to register again has failed, although etcd responded.
+    pub registration_error: Option<MetadataError>,
+    /// Time left until the deadline of the lease.
     pub remaining: Duration,
     /// The controller epoch, if this broker is the controller.
     pub controller: Option<ControllerEpoch>,
@@ -77,6 +79,7 @@ pub(super) struct Session {
     /// Epoch of a registration that is gone from etcd. Overrides every renewal of its lease.
     lost_epoch: AtomicI64,
     outages: Mutex<Outages>,
+    registration_error: Mutex<Option<MetadataError>>,
     refusal: Mutex<Option<MetadataError>>,
     refused: AtomicBool,
     /// Wakes the feed after each refusal: only the feed can prove that etcd again has the state that this broker knows.
@@ -147,6 +150,7 @@ impl Session {
     /// Stores a new registration.
     fn registered(&self, broker: BrokerId, epoch: BrokerEpoch, lease: i64, deadline: Duration) {
         self.broker.get_or_init(|| broker);
+        *self.registration_error.lock() = None;
         self.candidacy.store(0, Ordering::Release);
         self.lease.store(lease, Ordering::Release);
         self.epoch.store(epoch.get(), Ordering::Release);
@@ -154,6 +158,14 @@ impl Session {
         self.set_deadline(deadline);
         self.registrations.send_replace(epoch);
         self.note_reachable(Traffic::Lease);
+    }
+
+    fn note_failed_registration(&self, error: MetadataError) {
+        let mut known = self.registration_error.lock();
+        if known.as_ref() != Some(&error) {
+            error!(%error, "cannot register again, this broker stays fenced");
+            *known = Some(error);
+        }
     }
 
     fn set_deadline(&self, deadline: Duration) {
@@ -328,6 +340,7 @@ impl Session {
 
     pub fn state(&self, image: &ClusterImage) -> SessionState {
         let refusal = self.refusal.lock().as_ref().map(ToString::to_string);
+        let registration_error = self.registration_error.lock().clone();
         let outages = self.outages.lock();
         let outage = outages.current(self.clock.elapsed());
         SessionState {
@@ -339,6 +352,7 @@ impl Session {
             is_refused: refusal.is_some(),
             why: refusal.or_else(|| outages.cause()),
             fenced: self.is_fenced(),
+            registration_error,
             remaining: self.remaining(),
             controller: self.controller(image),
         }

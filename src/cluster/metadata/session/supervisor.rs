@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use ketcd_base::{debug, error, info, warn};
+use ketcd_base::{debug, info, warn};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -36,15 +36,13 @@ pub(in crate::metadata) struct Supervisor {
     held: Option<Renewals>,
     /// Number of consecutive responses that belonged to another cluster or an older state.
     suspicions: u32,
-    /// The last logged error, to log it only once.
-    last_error: Option<MetadataError>,
     /// The task that enters the controller election.
     campaign: Option<JoinHandle<()>>,
 }
 
 impl Supervisor {
     pub fn new(session: Arc<Session>, registrar: Registrar, closing: CancellationToken) -> Self {
-        Self { session, registrar, closing, held: None, suspicions: 0, last_error: None, campaign: None }
+        Self { session, registrar, closing, held: None, suspicions: 0, campaign: None }
     }
 
     /// Runs until shutdown. `started` gets the epoch of the first registration, or the error.
@@ -120,7 +118,6 @@ impl Supervisor {
         self.registrar.node_id = Some(held.broker);
         self.held = Some(Renewals::of(&held, &self.registrar));
         self.suspicions = 0;
-        self.last_error = None;
     }
 
     /// The lease of a registration that has ended may still hold a candidacy.
@@ -190,14 +187,11 @@ impl Supervisor {
                 RETRY
             }
             Err(error) => {
-                if error == MetadataError::NoSpace {
+                if matches!(error, MetadataError::NoSpace | MetadataError::DuplicateNodeId { .. }) {
                     // The lease may have ended in an outage, which is over now.
                     self.session.note_reachable(Traffic::Lease);
                 }
-                if self.last_error.as_ref() != Some(&error) {
-                    error!(%error, "cannot register again, this broker stays fenced");
-                    self.last_error = Some(error);
-                }
+                self.session.note_failed_registration(error);
                 REFUSED_RETRY
             }
         }

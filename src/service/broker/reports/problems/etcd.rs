@@ -85,17 +85,17 @@ fn unreachable(session: &SessionState, outage: Duration) -> Problem {
 }
 
 fn fenced(session: &SessionState, database: &EtcdDatabase) -> Problem {
-    let repair = match &session.why {
-        Some(why) => format!("it cannot register: {why}"),
-        None if database.is_full => {
-            "it cannot register while etcd is full, so make room there first".to_owned()
-        }
-        None => "it registers again by itself".to_owned(),
+    let repair = if database.is_full {
+        "it cannot register while etcd is full, so make room there first"
+    } else if let Some(error) = &session.registration_error {
+        &format!("it cannot register: {error}")
+    } else {
+        "it registers again by itself"
     };
     Message {
         fact: "this broker's session in etcd has ended",
         consequence: "other brokers may take over its partitions",
-        repair: &repair,
+        repair,
     }
     .of(ProblemKind::Fenced, 1)
 }
@@ -190,6 +190,20 @@ fn unreadable_values(keys: &BTreeSet<Key>) -> Option<Problem> {
     Some(problem)
 }
 
+pub(super) fn without_authentication(database: &EtcdDatabase) -> Option<Problem> {
+    if !database.ignores_login {
+        return None;
+    }
+
+    let warning = Message {
+        fact: "etcd.user is set, but etcd has authentication off",
+        consequence: "whoever can connect to etcd can change the cluster",
+        repair: "create the user (docs/security.md). When all brokers have its password, run `etcdctl auth enable`",
+    }
+    .of(ProblemKind::EtcdAuthenticationOff, 1);
+    Some(warning)
+}
+
 /// Warnings about calls that this broker's etcd user may not make.
 pub(super) fn refusals(database: &EtcdDatabase) -> impl Iterator<Item = Problem> {
     const GRANT: &str = "give its user the role root: `etcdctl user grant-role USER root`";
@@ -221,6 +235,7 @@ pub(super) fn refusals(database: &EtcdDatabase) -> impl Iterator<Item = Problem>
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::metadata::MetadataError;
     use crate::types::{BrokerEpoch, BrokerId};
 
     fn session(outage: Option<u64>, fenced: bool) -> SessionState {
@@ -233,6 +248,7 @@ mod tests {
             why: outage.map(|_| "connection refused".to_owned()),
             is_refused: false,
             fenced,
+            registration_error: None,
             remaining: Duration::ZERO,
             controller: None,
         }
@@ -265,6 +281,15 @@ mod tests {
                 problem.text
             );
         }
+    }
+
+    #[test]
+    fn broker_that_cannot_register_again_says_why() {
+        let error = MetadataError::DuplicateNodeId { id: BrokerId(1), host: "other".to_owned() };
+        let session = SessionState { registration_error: Some(error), ..session(None, true) };
+
+        let problem = of_session(&session, &EtcdDatabase::default(), String::new).unwrap();
+        assert!(problem.text.contains("node.id 1 is in use by other"), "{}", problem.text);
     }
 
     #[test]

@@ -15,7 +15,7 @@ mod replication;
 use std::sync::Arc;
 
 use super::Reports;
-use crate::broker::admin::leaving::is_leaving;
+use crate::broker::admin::leaving::{is_draining, is_leaving};
 use crate::client::reports::{Message, Problem, ProblemKind, Severity};
 use crate::controller::kept_logs;
 use crate::replication::Partition;
@@ -36,13 +36,36 @@ impl Reports {
 
     /// Returns the problems that are not yet failures. Cost: the topics that have changed since the last call, and those with a warning.
     pub fn warnings(&self) -> Vec<Problem> {
+        let database = self.cx.metadata.etcd_database();
+
         let mut warnings = Vec::new();
         warnings.extend(self.shared_racks());
         warnings.extend(self.shared_nodes());
-        warnings.extend(etcd::refusals(&self.cx.metadata.etcd_database()));
+        warnings.extend(etcd::refusals(&database));
+        warnings.extend(etcd::without_authentication(&database));
+        warnings.extend(self.leaderships_drained());
         warnings.extend(self.records_set_aside());
         warnings.extend(self.cx.health.found(Severity::Warning));
         warnings
+    }
+
+    /// A drain outlasts a restart, so it is easy to forget.
+    fn leaderships_drained(&self) -> Option<Problem> {
+        let image = self.cx.image();
+        let id = self.cx.id();
+        if !is_draining(&image, id) || is_leaving(&image, id) {
+            return None;
+        }
+
+        let warning = Message {
+            fact: "it is drained of leaderships",
+            consequence: "the other brokers have its share of the load",
+            repair: &format!(
+                "after the maintenance, run `ketcd cluster drain {id} --undo` and `ketcd cluster elect`"
+            ),
+        }
+        .of(ProblemKind::LeadershipsDrained, 1);
+        Some(warning)
     }
 
     fn drained(&self) -> Option<Problem> {
