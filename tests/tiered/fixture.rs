@@ -163,14 +163,14 @@ impl Tiered {
         client::until_all(&self.cluster.answering(), "t", &format!("broker {id} leads"), leads).await;
     }
 
-    /// Waits until the record of a partition in etcd says that `offset` was copied.
-    pub async fn until_etcd_knows_of_copy(&self, offset: i64) {
+    /// Waits until the record of a partition in etcd says that records were copied.
+    pub async fn until_etcd_knows_of_copy(&self) {
         let mut etcd = self.cluster.etcd.client().await;
-        eventually(&format!("etcd knows that offset {offset} was copied"), async || {
+        eventually("etcd knows that records were copied", async || {
             let all = etcd.get(PREFIX, Some(etcd_client::GetOptions::new().with_prefix())).await.unwrap();
             let mut values =
                 all.kvs().iter().flat_map(|entry| serde_json::from_slice::<Value>(entry.value()));
-            values.any(|value| value["copied_end"]["offset"].as_i64() > Some(offset))
+            values.any(|value| value["tier_offsets"]["copied_end"].as_i64() > Some(0))
         })
         .await;
     }

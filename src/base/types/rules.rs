@@ -173,7 +173,7 @@
 //!   does, or has another epoch there, the bucket wins: the log restarts at the manifest's end, and other records are kept as a stray. The
 //!   leader of a restored partition with a backup appends that first.
 //! - **R7** Absence deletes nothing. A wrong bucket, later metadata in it, a wrong checksum, remote segments without a manifest or an unknown format
-//!   stop the tiering of a partition, and health says so. A gap is kept and reported, also one after an outdated manifest.
+//!   stop the tiering of a partition, and health says so. A gap is kept and reported, unless the metadata says that its records have expired.
 //! - **R8** Batches from the store are checked before they are served.
 //!
 //! - **X1** A length or a count in a request allocates nothing before that many bytes are there.

@@ -1,13 +1,11 @@
 //! What the record of a tiered partition tells its next leader: whether it must compare its log with the bucket before it begins (rule R6),
 //! and what manifest there must be (rule R7). Pure.
 
-use std::ops::Range;
-
 use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaData, ReplicaEntry};
-use crate::metadata::keys::CopiedEnd;
+use crate::metadata::keys::TierOffsets;
 use crate::metadata::txn::partition_ref::PartitionRef;
 use crate::metadata::txn::partitions::{PartitionChange, Precondition};
-use crate::tier::plan;
+use crate::tier::plan::Progress;
 use crate::types::{BrokerId, LeaderEpoch, Offset};
 
 /// Whether the record allows that the log of its `leader` lacks committed records.
@@ -45,23 +43,66 @@ pub fn note_recovery(
     })
 }
 
-/// The change by which `me` records that the tier's `generation` has a confirmed manifest with these `offsets`. `None` if the record says
-/// enough already.
+/// The change by which `me` records that the tier's `generation` has a manifest, and its `progress`. `None` if the record says enough already.
 pub fn note_manifest(
     at: PartitionRef<'_>,
     me: ReplicaEntry,
     generation: u32,
-    offsets: Range<Offset>,
+    progress: Progress,
 ) -> Option<PartitionChange> {
     let (_, state) = at.found()?;
-    let noted = state.copied_end_in(generation);
-    let offset = plan::copied_end_to_note(noted, offsets);
-    if state.manifest_in == Some(generation) && offset == noted {
+    let noted = state.tier_offsets_in(generation);
+    let offsets = offsets_to_note(noted, progress);
+    if state.manifest_in == Some(generation) && offsets == noted {
         return None;
     }
 
     at.change(vec![Precondition::BrokerEpochCurrent(me)], |value| {
         value.manifest_in = Some(generation);
-        value.copied_end = (offset > Offset::ZERO).then_some(CopiedEnd { generation, offset });
+        if offsets != noted {
+            value.tier_offsets = Some(offsets);
+        }
     })
+}
+
+/// The offsets that the record should have, if it has these `offsets` now.
+pub fn offsets_to_note(mut offsets: TierOffsets, progress: Progress) -> TierOffsets {
+    // A manifest may end earlier after a restore, or in a new bucket.
+    if offsets.copied_end == Offset::ZERO || progress.confirmed_end < offsets.copied_end {
+        offsets.copied_end = progress.confirmed_end;
+    }
+    if progress.local_start > progress.confirmed_end {
+        offsets.expired_end = offsets.expired_end.max(progress.local_start);
+    }
+    offsets
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn offsets(copied_end: i64, expired_end: i64) -> TierOffsets {
+        TierOffsets { generation: 0, copied_end: at(copied_end), expired_end: at(expired_end) }
+    }
+
+    fn progress(confirmed_end: i64, local_start: i64) -> Progress {
+        Progress { confirmed_end: at(confirmed_end), local_start: at(local_start) }
+    }
+
+    fn at(offset: i64) -> Offset {
+        Offset::new(offset).unwrap()
+    }
+
+    #[test]
+    fn only_the_first_copy_and_a_manifest_that_went_back_are_noted() {
+        assert_eq!(offsets_to_note(offsets(0, 0), progress(10, 0)), offsets(10, 0));
+        assert_eq!(offsets_to_note(offsets(10, 0), progress(50, 50)), offsets(10, 0));
+        assert_eq!(offsets_to_note(offsets(10, 0), progress(5, 5)), offsets(5, 0));
+    }
+
+    #[test]
+    fn expiry_of_uncopied_records_is_noted_and_not_taken_back() {
+        assert_eq!(offsets_to_note(offsets(10, 0), progress(20, 40)), offsets(10, 40));
+        assert_eq!(offsets_to_note(offsets(10, 40), progress(20, 30)), offsets(10, 40));
+    }
 }

@@ -247,14 +247,20 @@ pub fn first_gap(manifest: &Manifest, local_start: Offset) -> Option<Range<Offse
     if manifest.remote_segments.is_empty() { None } else { gaps(manifest, local_start).next() }
 }
 
-/// The end that the metadata should have for a confirmed manifest with these `offsets`, if it has `noted` one before.
-///
-/// A manifest that reaches this end lists a record that has not expired, so no leader takes a gap after it for the work of retention. Any
-/// such end will do, and so etcd gets one write for each period of retention instead of one for each commit.
-pub fn copied_end_to_note(noted: Offset, offsets: Range<Offset>) -> Offset {
-    let has_expired = noted <= offsets.start && !offsets.is_empty();
-    // A manifest ends earlier after a restore, or in a new bucket.
-    if has_expired || noted > offsets.end { offsets.end } else { noted }
+/// Where the two tiers of a leader meet. During an outage of the store, retention can open a gap between them.
+#[derive(Debug, Clone, Copy)]
+pub struct Progress {
+    /// The end of the confirmed manifest.
+    pub confirmed_end: Offset,
+    /// Where the log begins without its expired records.
+    pub local_start: Offset,
+}
+
+impl Progress {
+    /// Where the log may begin, if the metadata has this `expired_end`. The next leader takes any other gap for a lost manifest (rule R7).
+    pub fn allowed_start(self, expired_end: Offset) -> Offset {
+        self.local_start.min(self.confirmed_end.max(expired_end))
+    }
 }
 
 /// How a leader's log relates to the bucket (rule R6).

@@ -155,15 +155,3 @@ fn inherited_record_with_an_impossible_timestamp_has_waited_for_the_limit() {
         |timestamp| super::plan::Arrivals::of_inherited(timestamp, 9_000, std::time::Duration::from_secs(2));
     assert_eq!([1, 8_000, 9_001].map(arrival), [7_000, 8_000, 7_000]);
 }
-
-#[test]
-fn noted_end_changes_only_when_it_has_expired_or_the_manifest_ends_earlier() {
-    let to_note = |noted, start, end| plan::copied_end_to_note(at(noted), at(start)..at(end)).get();
-
-    assert_eq!(to_note(0, 0, 0), 0);
-    assert_eq!(to_note(0, 0, 10), 10);
-    assert_eq!(to_note(10, 9, 50), 10);
-    assert_eq!(to_note(10, 10, 50), 50);
-    assert_eq!(to_note(10, 50, 50), 10);
-    assert_eq!(to_note(50, 0, 20), 20);
-}

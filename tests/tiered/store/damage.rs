@@ -10,7 +10,7 @@ use crate::tiered::partition::{FIRST_UNCOPIED, LOCAL_START, Partition};
 async fn create_and_stop(tiered: &mut Tiered) -> Partition {
     let partition = tiered.create_evicted(&[1]).await;
     tiered.until_only(&[0, 2, 4]);
-    tiered.until_etcd_knows_of_copy(0).await;
+    tiered.until_etcd_knows_of_copy().await;
     tiered.cluster.stop(1);
     partition
 }

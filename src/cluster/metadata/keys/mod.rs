@@ -24,8 +24,8 @@ pub use record::{Record, VALUE_VERSION, ValueError};
 pub use restored::{HeldValue, Position, Setting, UNFINISHED, first_after_rollback};
 pub use values::{
     AclsValue, AssignmentEpochs, AuditValue, AutoIdValue, BrokerImage, BrokerLastValue, BrokerMetaValue,
-    CandidateValue, ClusterValue, ConfigValue, CopiedEnd, Endpoint, Levels, OriginalAssignment,
-    PartitionImage, ProducerIdsValue, ReplicaEntry, Substitute, TopicNameValue, TopicValue, UndeleteInfo,
+    CandidateValue, ClusterValue, ConfigValue, Endpoint, Levels, OriginalAssignment, PartitionImage,
+    ProducerIdsValue, ReplicaEntry, Substitute, TierOffsets, TopicNameValue, TopicValue, UndeleteInfo,
 };
 
 /// A decoded key of the cluster.

@@ -126,6 +126,7 @@ impl Partition {
             {
                 leader.begin();
             }
+            self.observe_tier_offsets(applied);
             self.observe(applied);
             return false;
         }

@@ -133,14 +133,25 @@ impl Partition {
             broker_epoch: applied.me.epoch,
             count: 0,
         };
+        let offsets = applied.state.tier_offsets_in(tier.generation());
         let expected = Expected {
             had_manifest: applied.state.manifest_in == Some(tier.generation()),
-            copied_end: applied.state.copied_end_in(tier.generation()),
+            copied_end: offsets.copied_end,
+            expired_end: offsets.expired_end,
             is_restored: applied.image.is_restored_from_bucket(),
         };
 
         self.request_isr_check();
         Some(tier.lead(Leadership { log: Arc::clone(&self.log), term, expected, listener: self.downgrade() }))
+    }
+
+    /// Tells the leader of the tier, if there is one, what a new record says.
+    pub(super) fn observe_tier_offsets(&self, applied: &Applied) {
+        if let Some(tier) = self.tier()
+            && let Some(leader) = tier.leader()
+        {
+            leader.set_expired_end(applied.state.tier_offsets_in(tier.generation()).expired_end);
+        }
     }
 
     /// See [`ClusterImage::is_tier_unknown`].
@@ -276,7 +287,7 @@ impl Partition {
         let leader = tier.leader()?;
         let at = image.at(self.topic_id, self.name.partition);
         let recovery = |is_recovering| tiered::note_recovery(at, me, assigned.role.epoch(), is_recovering);
-        let manifest = || tiered::note_manifest(at, me, tier.generation(), leader.confirmed_offsets()?);
+        let manifest = || tiered::note_manifest(at, me, tier.generation(), leader.progress()?);
         match &*self.active.lock() {
             ActiveRole::Starting(Start { waits_for: Some(_), .. }) => recovery(true),
             ActiveRole::Single => recovery(false).or_else(manifest),
@@ -287,7 +298,7 @@ impl Partition {
 }
 
 impl Listener for Partition {
-    fn manifest_changed(&self) {
+    fn progressed(&self) {
         self.request_isr_check();
     }
 

@@ -13,8 +13,9 @@ use crate::log::SegmentSummary;
 use crate::log::format::leader_epochs::Epochs;
 use crate::log::testing::ANY_REASON;
 use crate::protocol::records::batch::BatchHeader;
+use crate::replication::tiered::offsets_to_note;
 use crate::tier::fence::{Expected, Fence, Limits};
-use crate::tier::plan::{self, Comparison, Local, Planner};
+use crate::tier::plan::{self, Comparison, Local, Planner, Progress};
 use crate::tier::{Block, Bucket as _, Manifest, RemoteSegment, RemoteSegmentMeta, Term, TierError};
 use crate::types::{LeaderEpoch, Millis, Offset};
 
@@ -113,6 +114,7 @@ impl Leader {
                 Err(TierError::Fenced(_)) => self.shared.counters.borrow_mut().fenced += 1,
                 Err(_) => {}
             }
+            self.remove_expired(&fence);
             self.evict(&mut fence).await;
             let local_start = at(self.log.borrow().start);
             let _ = fence.compare_with_listing(&self.shared.store, local_start).await;
@@ -122,9 +124,11 @@ impl Leader {
 
     async fn claim(&self, fence: &mut Fence) -> Result<(), TierError> {
         let shared = &self.shared;
+        let offsets = shared.offsets.get();
         let expected = Expected {
             had_manifest: shared.had_manifest.get(),
-            copied_end: shared.copied_end.get(),
+            copied_end: offsets.copied_end,
+            expired_end: offsets.expired_end,
             is_restored: false,
         };
         let has_manifest = fence.claim(&shared.store).await?;
@@ -148,12 +152,23 @@ impl Leader {
 
     async fn commit(&self, fence: &mut Fence) -> Result<(), TierError> {
         let shared = &self.shared;
-        fence.commit(&shared.store).await?;
+        let committed = fence.commit(&shared.store).await;
 
-        let manifest = fence.wanted();
-        shared.had_manifest.set(true);
-        shared.copied_end.update(|noted| plan::copied_end_to_note(noted, manifest.start..manifest.end));
-        Ok(())
+        if let Some(progress) = self.progress(fence) {
+            shared.had_manifest.set(true);
+            shared.offsets.update(|noted| offsets_to_note(noted, progress));
+        }
+        committed
+    }
+
+    fn progress(&self, fence: &Fence) -> Option<Progress> {
+        let local_start = at(self.log.borrow().start).max(fence.wanted().start);
+        Some(Progress { confirmed_end: fence.confirmed()?.end, local_start })
+    }
+
+    fn remove_expired(&self, fence: &Fence) {
+        let start = self.progress(fence).unwrap().allowed_start(self.shared.offsets.get().expired_end);
+        self.log.borrow_mut().raise_start(start);
     }
 
     fn compare(&self, manifest: &Manifest) {
@@ -191,7 +206,7 @@ impl Leader {
             trim(fence, start);
             self.manifest.replace(Some(Arc::clone(fence.wanted())));
         }
-        self.log.borrow_mut().raise_start(start);
+        self.remove_expired(fence);
     }
 
     async fn copy(&self, fence: &mut Fence) {

@@ -11,8 +11,9 @@ use super::super::at;
 use super::leader::{LIMITS, Leader, Log, PREFIX, Record, index};
 use super::store::SimStore;
 use crate::config::{StoreConfig, TopicConfig};
+use crate::metadata::keys::TierOffsets;
 use crate::tier::{Manifest, Version, plan};
-use crate::types::{Millis, Offset};
+use crate::types::Millis;
 
 const STEPS_WITH_FAULTS: usize = 1_500;
 /// Enough for a leader to finish all work if the store works.
@@ -44,7 +45,7 @@ pub struct Shared {
     pub store_config: StoreConfig,
     /// What etcd knows.
     pub had_manifest: Cell<bool>,
-    pub copied_end: Cell<Offset>,
+    pub offsets: Cell<TierOffsets>,
     pub now: Cell<Millis>,
     /// Retention has rightly deleted the records before this offset.
     pub expired_end: Cell<usize>,
@@ -80,7 +81,7 @@ impl World {
             config,
             store_config: StoreConfig::default(),
             had_manifest: false.into(),
-            copied_end: Offset::ZERO.into(),
+            offsets: Cell::default(),
             now: 0.into(),
             expired_end: 0.into(),
             evicted_end: 0.into(),
@@ -318,6 +319,8 @@ impl World {
 
         self.tasks.clear();
         if self.manifests().is_empty() && self.random.chance(50) {
+            // An earlier version has noted no offsets, so only the bucket shows that there were records.
+            self.shared.offsets.take();
             self.start_leader(Log::default(), true);
         } else {
             self.elect_in_sync();

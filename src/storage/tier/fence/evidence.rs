@@ -23,8 +23,10 @@ const VERIFIED_MAX: usize = 32;
 pub struct Expected {
     /// An earlier leader is known to have committed one.
     pub had_manifest: bool,
-    /// It ends here or later: see [`plan::copied_end_to_note`].
+    /// It ends here or later. Zero before the first copy, and if only earlier versions have led.
     pub copied_end: Offset,
+    /// Earlier records have expired, although it may not say so.
+    pub expired_end: Offset,
     /// An operator has just restored the cluster from this bucket, so its manifest is not outdated.
     pub is_restored: bool,
 }
@@ -47,21 +49,15 @@ impl Fence {
             return Ok(());
         }
 
-        // The bucket cannot show that a manifest is outdated while a copy has brought back nothing that came after it.
-        if self.is_outdated(expected) {
+        // Retention during an outage leaves a gap too, which looks the same in the bucket. So leaders note that one in the metadata first.
+        // A log from before the first copy may begin anywhere.
+        if expected.copied_end > Offset::ZERO && local_start > expected.expired_end {
             return Err(TierError::Gap(local_start));
         }
 
-        // Leaders delete no object of the newest manifest, so the absence of one means a later manifest, or an unfinished copy.
-        let listed = list_remote_segments(bucket, &self.prefix).await?;
-        let last = self.wanted.remote_segments.last();
-        if last.is_some_and(|last| last.missing_object(&self.prefix, &listed).is_some()) {
-            return Err(TierError::Gap(local_start));
-        }
-
-        // Retention during an outage leaves a gap too, but only if all that was copied before the log has expired.
+        // Such a gap also means that all that was copied before the log has expired.
         let mut copied = Manifest::clone(&self.wanted);
-        if let Some(unlisted) = self.last_unlisted(bucket, &listed, copied.end..local_start).await? {
+        if let Some(unlisted) = self.last_unlisted(bucket, copied.end..local_start).await? {
             copied.end = unlisted.end;
             copied.remote_segments.push(unlisted);
         }
@@ -72,14 +68,10 @@ impl Fence {
         Ok(())
     }
 
-    fn is_outdated(&self, expected: Expected) -> bool {
-        self.wanted.end < expected.copied_end
-    }
-
     /// A leader continues an outdated manifest if its log begins within it. But that log may be shorter than the newest manifest, whose remote
     /// segments are then the last copy.
     pub fn keep_unlisted_if_outdated(&mut self, expected: Expected) {
-        if self.is_outdated(expected) {
+        if self.wanted.end < expected.copied_end {
             self.keep_unlisted_remote_segments();
         }
     }
@@ -88,7 +80,6 @@ impl Fence {
     async fn last_unlisted(
         &self,
         bucket: &impl Bucket,
-        listed: &Sizes,
         gap: Range<Offset>,
     ) -> TierResult<Option<RemoteSegment>> {
         let name_at = |offset| RemoteSegment::names_from(&self.prefix, offset);
@@ -97,6 +88,7 @@ impl Fence {
                 && Version::of_remote_segment(name).is_some_and(|version| self.may_delete(version))
         };
 
+        let listed = list_remote_segments(bucket, &self.prefix).await?;
         let last =
             listed.range(name_at(gap.start)..name_at(gap.end)).map(|(name, _)| name).rfind(is_own_index);
         let Some(name) = last else { return Ok(None) };

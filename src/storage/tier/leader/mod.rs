@@ -24,7 +24,7 @@ use super::cache::Wake;
 use super::error::{TierError, TierResult, unless_lost};
 use super::fence::{Expected, Fence, Limits};
 use super::manifest::{Manifest, RemoteSegment, Term};
-use super::plan::{self, Comparison};
+use super::plan::{self, Comparison, Progress};
 use super::storage::RemoteStorage;
 use super::store::Bucket as _;
 use crate::log::{Log, ReadError, RemovalReason, Unusable};
@@ -44,8 +44,8 @@ pub struct Leadership {
 
 /// What the partition learns from the store's threads.
 pub trait Listener: Send + Sync {
-    /// The manifest is known now, or [`TierLeader::confirmed_offsets`] has changed.
-    fn manifest_changed(&self);
+    /// The manifest is known now, or the metadata may have to note [`TierLeader::progress`].
+    fn progressed(&self);
     /// Reads that had to wait can go on.
     fn readable(&self);
     /// The local log begins later.
@@ -62,7 +62,10 @@ pub struct TierLeader {
     fence: tokio::sync::Mutex<Fence>,
     /// The confirmed manifest, without what retention has deleted since.
     manifest: ArcSwapOption<Manifest>,
-    confirmed_offsets: Mutex<Option<Range<Offset>>>,
+    /// The end of the manifest that this leader has last committed.
+    confirmed_end: Mutex<Option<Offset>>,
+    /// The present value of [`Expected::expired_end`].
+    expired_end: Mutex<Offset>,
     status: Mutex<Status>,
     ahead: Mutex<ReadAhead>,
     changed: Arc<Notify>,
@@ -131,7 +134,8 @@ impl TierLeader {
         let leader = Arc::new(Self {
             fence: Fence::new(prefix.clone(), term, Limits::default()).into(),
             manifest: ArcSwapOption::empty(),
-            confirmed_offsets: Mutex::default(),
+            confirmed_end: Mutex::default(),
+            expired_end: Mutex::new(expected.expired_end),
             status: Mutex::default(),
             ahead: Mutex::default(),
             changed: Arc::clone(&changed),
@@ -179,9 +183,21 @@ impl TierLeader {
         self.manifest.load_full()
     }
 
-    /// The offsets of the manifest that this leader has last committed. `None` before the first commit, and so in a rehearsal.
-    pub fn confirmed_offsets(&self) -> Option<Range<Offset>> {
-        self.confirmed_offsets.lock().clone()
+    /// `None` before the first commit, and so in a rehearsal.
+    pub fn progress(&self) -> Option<Progress> {
+        // ORDER: records that are copied and evicted in between must not look like a gap.
+        let local_start = self.log.log_start_offset().max(self.manifest()?.start);
+        let confirmed_end = (*self.confirmed_end.lock())?;
+        Some(Progress { confirmed_end, local_start })
+    }
+
+    fn report_progress(&self) {
+        self.listener.upgrade().inspect(|listener| listener.progressed());
+    }
+
+    /// To be called when the metadata has a new [`Expected::expired_end`].
+    pub fn set_expired_end(&self, end: Offset) {
+        *self.expired_end.lock() = end;
     }
 
     pub fn status(&self) -> Status {
@@ -288,13 +304,14 @@ impl TierLeader {
     }
 
     async fn commit(&self, fence: &mut Fence) -> TierResult {
-        fence.commit(&self.storage.store).await?;
-        self.publish(fence.wanted());
+        // If the store does not take what retention has deleted, the metadata has to.
+        fence.commit(&self.storage.store).await.inspect_err(|_| self.report_progress())?;
 
-        let offsets = fence.wanted().start..fence.wanted().end;
-        let before = self.confirmed_offsets.lock().replace(offsets.clone());
-        if before != Some(offsets) {
-            self.listener.upgrade().inspect(|listener| listener.manifest_changed());
+        let end = fence.wanted().end;
+        let end_before = self.confirmed_end.lock().replace(end);
+        self.publish(fence.wanted());
+        if end_before != Some(end) {
+            self.report_progress();
         }
         Ok(())
     }
@@ -304,7 +321,7 @@ impl TierLeader {
         if self.manifest.load().as_ref().is_none_or(|known| !Arc::ptr_eq(known, manifest)) {
             let is_first = self.manifest.swap(Some(Arc::clone(manifest))).is_none();
             if is_first {
-                self.listener.upgrade().inspect(|listener| listener.manifest_changed());
+                self.report_progress();
                 (self.wake)();
             }
         }

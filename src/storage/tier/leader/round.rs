@@ -95,6 +95,7 @@ impl Rounds<'_> {
         // A step that fails does not keep the later ones from finishing what is there.
         let copied = self.copy().await;
         let committed = leader.commit(&mut *leader.fence.lock().await).await;
+        leader.remove_expired().await;
         let evicted = self.evict().await;
         let cleaned = leader.clean_up().await;
 
@@ -159,8 +160,7 @@ impl Rounds<'_> {
             self.trim_expired().await?;
         }
 
-        let start = leader.manifest().map_or(Offset::ZERO, |manifest| manifest.start);
-        leader.raise_local_start(start, RemovalReason::BeforeStart { start }).await;
+        leader.remove_expired().await;
         Ok(())
     }
 
@@ -329,6 +329,13 @@ impl TierLeader {
     /// Whether the record at `offset` may be older than this leadership.
     fn is_inherited(&self, offset: Offset) -> bool {
         self.end_at_election.is_none_or(|end| offset < end)
+    }
+
+    /// Removes the records before the manifest's start from the log, as far as the bucket or the metadata accounts for them.
+    async fn remove_expired(&self) {
+        let Some(progress) = self.progress() else { return };
+        let start = progress.allowed_start(*self.expired_end.lock());
+        self.raise_local_start(start, RemovalReason::BeforeStart { start }).await;
     }
 
     async fn raise_local_start(&self, to: Offset, reason: RemovalReason) {

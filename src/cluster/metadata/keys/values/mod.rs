@@ -369,9 +369,8 @@ pub struct PartitionImage {
     /// a loss, and not a new tier (rule R7).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub manifest_in: Option<u32>,
-    /// A manifest that ends earlier is outdated (rule R7).
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub copied_end: Option<CopiedEnd>,
+    pub tier_offsets: Option<TierOffsets>,
     /// Why the record was last changed.
     #[serde(default)]
     pub why: String,
@@ -380,12 +379,15 @@ pub struct PartitionImage {
     pub partition_epoch: PartitionEpoch,
 }
 
-/// The end of a manifest that a leader has confirmed. Later manifests may end later.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CopiedEnd {
-    /// That of the topic's tier. Earlier versions keep this value when they change `manifest_in`.
+/// What shows a new leader that a manifest is outdated (rule R7). Neither offset follows the commits, so etcd gets no write for those.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TierOffsets {
+    /// That of the topic's tier. Earlier versions keep these offsets when they change `manifest_in`.
     pub generation: u32,
-    pub offset: Offset,
+    /// The newest manifest ends here or later.
+    pub copied_end: Offset,
+    /// Earlier records have expired, although no manifest may say so.
+    pub expired_end: Offset,
 }
 
 /// What the controller needs to move replicas back.
@@ -405,12 +407,10 @@ pub struct Substitute {
 }
 
 impl PartitionImage {
-    /// The offset that the newest manifest in this `generation` of the tier is known to reach.
-    pub fn copied_end_in(&self, generation: u32) -> Offset {
-        match self.copied_end {
-            Some(end) if end.generation == generation => end.offset,
-            _ => Offset::ZERO,
-        }
+    /// Both are zero if nothing is known of this `generation` of the tier.
+    pub fn tier_offsets_in(&self, generation: u32) -> TierOffsets {
+        let noted = self.tier_offsets.filter(|offsets| offsets.generation == generation);
+        noted.unwrap_or(TierOffsets { generation, ..TierOffsets::default() })
     }
 
     /// The substitutes among `replicas`, which are those of this partition before or after its reassignment.

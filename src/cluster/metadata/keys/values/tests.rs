@@ -85,7 +85,7 @@ fn values_survive_encoding() {
         unclean_epoch: None,
         reelected_epoch: None,
         manifest_in: Some(0),
-        copied_end: Some(CopiedEnd { generation: 0, offset: Offset::ZERO.advance(6) }),
+        tier_offsets: Some(TierOffsets { copied_end: Offset::ZERO.advance(6), ..TierOffsets::default() }),
         why: "test".into(),
         partition_epoch: PartitionEpoch(0),
     });

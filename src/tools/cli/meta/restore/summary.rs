@@ -104,7 +104,7 @@ fn missing(Contents { image, partitions, .. }: &Contents) -> Vec<String> {
         }
 
         let generation = image.tier_generation(topic.id);
-        let is_outdated = copied.offsets.end < state.copied_end_in(generation).get();
+        let is_outdated = copied.offsets.end < state.tier_offsets_in(generation).copied_end.get();
         if copied.unlisted_remote_segments > 0 {
             let remote_segments = count(copied.unlisted_remote_segments, "later remote segment");
             lines.push(format!("{name}: a manifest for {remote_segments}; unless their upload has just ended, bring the newest manifest back first"));
