@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # images.sh KETCD FOLDER: the images that the tests' pods run, as archives in FOLDER. KETCD is the program that deploy/Dockerfile
-# puts into the broker's image; it is there under its version, as `next` to update to, and with the tag of the released charts.
+# puts into the broker's image; it is there under its version, as `next` to update to, and under each released version, for its chart.
 . "$(dirname "$0")/lib.sh"
 program=$(realpath "$1") folder=$2
 repository=$(cd "$here/../../.." && pwd)
@@ -8,6 +8,13 @@ mkdir -p "$folder"
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 buildah() { command buildah --root "$parts/buildah" --runroot "$work/run" "$@"; }
+
+released_versions() {
+    local release
+    for release in "$repository"/tests/released/versions/*; do
+        git -C "$repository" show "${release##*/}:Cargo.toml" | sed -n 's/^version = "\(.*\)"/\1/p'
+    done | sort -u
+}
 
 base=$(buildah from scratch)
 buildah copy -q "$base" "$parts/../debian" / >/dev/null
@@ -19,7 +26,7 @@ cp "$program" "$work/program/ketcd"
 strip "$work/program/ketcd"
 buildah build -q --isolation chroot --build-arg DEBIAN=localhost/debian --build-context program="$work/program" \
     -f "$repository/deploy/Dockerfile" -t ketcd "$repository" >/dev/null
-for tag in "$("$program" --version | cut -d" " -f2)" next 0.1.0; do
+for tag in "$("$program" --version | cut -d" " -f2)" next $(released_versions); do
     rm -f "$folder/ketcd-$tag.tar"
     buildah push -q ketcd "docker-archive:$folder/ketcd-$tag.tar:docker.io/library/ketcd:$tag"
 done
