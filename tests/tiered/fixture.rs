@@ -5,11 +5,9 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use harness::bucket::{Call, Kind};
-use harness::cluster::{Options, PREFIX};
+use harness::cluster::Options;
 use harness::program::{self, CommandOutput};
-use harness::{
-    Bucket, Cluster, Wait, block_on, client, eventually, eventually_blocking, pause_blocking, skip,
-};
+use harness::{Bucket, Cluster, Wait, block_on, client, eventually_blocking, pause_blocking, skip};
 use ketcd::client::messages::BrokerId;
 use ketcd::client::messages::create_topics_request::CreatableReplicaAssignment;
 use serde_json::Value;
@@ -163,16 +161,12 @@ impl Tiered {
         client::until_all(&self.cluster.answering(), "t", &format!("broker {id} leads"), leads).await;
     }
 
-    /// Waits until the record of a partition in etcd says that records were copied.
-    pub async fn until_etcd_knows_of_copy(&self) {
-        let mut etcd = self.cluster.etcd.client().await;
-        eventually("etcd knows that records were copied", async || {
-            let all = etcd.get(PREFIX, Some(etcd_client::GetOptions::new().with_prefix())).await.unwrap();
-            let mut values =
-                all.kvs().iter().flat_map(|entry| serde_json::from_slice::<Value>(entry.value()));
-            values.any(|value| value["tier_offsets"]["copied_end"].as_i64() > Some(0))
-        })
-        .await;
+    /// Waits until the newest backup of the metadata has this field.
+    pub fn until_backup_has(&self, field: &str) {
+        eventually_blocking(&format!("the backup of the metadata has the field {field}"), || {
+            let newest = self.bucket.list("backup").into_iter().rfind(|name| name.contains("/metadata/"));
+            newest.is_some_and(|name| String::from_utf8_lossy(&self.bucket.get(&name)).contains(field))
+        });
     }
 
     /// Waits until `cluster health` has this problem, and returns its text.

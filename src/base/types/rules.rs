@@ -166,6 +166,7 @@
 //!
 //! - **R1** Only committed records of decided transactions are copied to the bucket.
 //! - **R2** A local record is evicted only when a confirmed manifest has it, and the store has just shown that manifest and its remote segment.
+//!   The first eviction also waits until the metadata says that records were copied.
 //! - **R3** An object is deleted only if the leader's latest manifest is confirmed, does not list it, and the object's term is not higher.
 //! - **R4** `OFFSET_OUT_OF_RANGE` means deleted. A store that is unknown, slow or damaged never causes it, nor a share group's skip.
 //! - **R5** Produce requests and local fetches never wait for the store, except under rule R6.

@@ -1,8 +1,6 @@
 //! Restores from a bucket that lacks objects.
 
-use super::{
-    TAKE_OVER, assert_prints, lose_everything, restore, start_brokers, until_announced, until_backup_has,
-};
+use super::{TAKE_OVER, assert_prints, lose_everything, restore, start_brokers, until_announced};
 use crate::tiered::fixture::{Tiered, run};
 
 /// The restore stops, and says this, until the records are given up.
@@ -83,7 +81,7 @@ fn remote_segments_after_the_newest_manifest_are_named() {
 fn outdated_manifest_is_named_although_no_later_object_is_there() {
     run(1, &[], async |tiered| {
         tiered.create_evicted(&[1]).await;
-        until_backup_has(tiered, "copied_end");
+        tiered.until_backup_has("copied_end");
         lose_everything(tiered).await;
 
         let first = tiered.manifests().remove(0);

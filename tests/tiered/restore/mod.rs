@@ -448,18 +448,11 @@ fn damaged_backups_are_named_and_earlier_ones_restore() {
     });
 }
 
-fn until_backup_has(tiered: &Tiered, field: &str) {
-    eventually_blocking(&format!("the backup of the metadata has the field {field}"), || {
-        let newest = backups(tiered, "/metadata/").pop();
-        newest.is_some_and(|name| String::from_utf8_lossy(&tiered.bucket.get(&name)).contains(field))
-    });
-}
-
 #[test]
 fn partition_whose_folder_is_gone_is_named_and_begins_again() {
     run(1, &[], async |tiered| {
         let partition = tiered.create_evicted(&[1]).await;
-        until_backup_has(tiered, "manifest_in");
+        tiered.until_backup_has("manifest_in");
         lose_everything(tiered).await;
         let objects = tiered.remove_folder();
         assert_prints(&restore(tiered, TAKE_OVER), 0, &["t-0: the manifest of", "is missing"]);

@@ -10,7 +10,6 @@ use crate::tiered::partition::{FIRST_UNCOPIED, LOCAL_START, Partition};
 async fn create_and_stop(tiered: &mut Tiered) -> Partition {
     let partition = tiered.create_evicted(&[1]).await;
     tiered.until_only(&[0, 2, 4]);
-    tiered.until_etcd_knows_of_copy().await;
     tiered.cluster.stop(1);
     partition
 }
@@ -61,12 +60,7 @@ fn bucket_that_was_emptied_gets_a_backup_again() {
     run(1, &[], async |tiered| {
         let partition = tiered.create_evicted(&[1]).await;
         let marker = tiered.bucket.list("store").remove(0);
-        let is_current =
-            |name: &String| String::from_utf8_lossy(&tiered.bucket.get(name)).contains("copied_end");
-        eventually("the backup has the last change", async || {
-            tiered.bucket.list("backup").last().is_some_and(is_current)
-        })
-        .await;
+        tiered.until_backup_has("copied_end");
         tiered.bucket.delete(&marker);
         partition.write(7..9).await;
         tiered.until_problem("remote_storage_failing");

@@ -7,7 +7,7 @@ use harness::client::{self, fetch_partition, now_ms, values_of};
 use harness::{Weight, eventually, pause};
 use ketcd::protocol::error::ErrorCode;
 
-use crate::tiered::fixture::{reads_records, run, topic_settings};
+use crate::tiered::fixture::{pause_for_rounds, reads_records, run, topic_settings};
 use crate::tiered::partition::{END, LOCAL_START, bytes_of, value};
 
 /// The wait of a fetch that only records can end.
@@ -167,6 +167,23 @@ fn records_are_copied_evicted_and_read_without_etcd() {
         partition.write(7..11).await;
         partition.until_local_start(10).await;
         partition.assert_has(0..11).await;
+    });
+}
+
+#[test]
+fn first_eviction_waits_until_etcd_knows_of_the_copy() {
+    run(1, &[], async |tiered| {
+        let partition = tiered.create(&[1], &[]).await;
+        tiered.until_backup_has("manifest_in");
+        tiered.cluster.etcd.kill();
+        partition.write(0..7).await;
+        tiered.until_only(&[0, 2, 4]);
+        pause_for_rounds();
+        assert_eq!(partition.offset(LOCAL_START).await, 0);
+
+        tiered.cluster.etcd.restart().await;
+        partition.until_local_start(6).await;
+        partition.assert_has(0..7).await;
     });
 }
 

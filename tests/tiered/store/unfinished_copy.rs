@@ -18,7 +18,6 @@ fn stop_and_keep_only(tiered: &mut Tiered, manifest: &str) -> Vec<(Bytes, String
 fn first_manifest_alone_is_not_taken_for_an_empty_tier() {
     run(1, &[], async |tiered| {
         let partition = tiered.create_evicted(&[1]).await;
-        tiered.until_etcd_knows_of_copy().await;
         let first = tiered.manifests().remove(0);
         let objects = stop_and_keep_only(tiered, &first);
 
@@ -40,7 +39,6 @@ fn manifest_whose_records_were_all_deleted_does_not_hide_later_ones() {
         let empty = tiered.manifests().pop().unwrap();
         partition.write(7..11).await;
         partition.until_local_start(10).await;
-        tiered.until_etcd_knows_of_copy().await;
         let objects = stop_and_keep_only(tiered, &empty);
 
         tiered.cluster.restart(1).await;
@@ -65,7 +63,6 @@ fn whole_copy_whose_records_have_expired_does_not_hide_later_ones() {
         partition.until_local_start(10).await;
         partition.configure(&[("retention.ms", "86400000")]).await;
         tiered.until_only(&[6, 8]);
-        tiered.until_etcd_knows_of_copy().await;
 
         tiered.cluster.stop(1);
         let current = tiered.remove_folder();
@@ -100,7 +97,6 @@ fn gap_that_retention_has_left_in_an_outage_is_no_loss_for_the_next_leader() {
 fn leader_with_an_empty_disk_keeps_the_remote_segments_that_an_outdated_manifest_lacks() {
     run(1, &[], async |tiered| {
         let partition = tiered.create_evicted(&[1]).await;
-        tiered.until_etcd_knows_of_copy().await;
         tiered.cluster.stop(1);
         tiered.manifests().iter().skip(1).for_each(|name| tiered.bucket.delete(name));
         std::fs::remove_dir_all(tiered.cluster.data_of(1)).unwrap();

@@ -32,11 +32,18 @@ const IDLE_PAUSE: Duration = Duration::from_secs(1);
 
 /// Runs until `stop`.
 pub async fn run(replicas: Arc<Replicas>, stop: CancellationToken) {
-    let checks = Checks { replicas, again: PartitionSet::default(), batches: TaskTracker::new() };
+    let checks = Checks {
+        replicas,
+        again: PartitionSet::default(),
+        failed: Arc::default(),
+        batches: TaskTracker::new(),
+    };
     let writes = links::watch_writes(&checks.replicas.cx, &checks.again);
     let changes = links::follow_changes(&checks.replicas);
-    stop.run_until_cancelled(async { tokio::join!(checks.of_busy(), checks.of_idle(), writes, changes) })
-        .await;
+    let all =
+        async { tokio::join!(checks.of_busy(), checks.of_idle(), checks.retry_failed(), writes, changes) };
+    stop.run_until_cancelled(all).await;
+
     checks.batches.close();
     checks.batches.wait().await;
 }
@@ -45,6 +52,8 @@ struct Checks {
     replicas: Arc<Replicas>,
     /// Partitions that are not idle and must be checked again. The others cost nothing until they request a check.
     again: PartitionSet,
+    /// Partitions whose last change was not made.
+    failed: Arc<PartitionSet>,
     batches: TaskTracker,
 }
 
@@ -91,9 +100,22 @@ impl Checks {
         }
     }
 
+    /// All share one timer. With one for each failure, a partition that asks for checks during an outage of etcd would retry ever more often.
+    async fn retry_failed(&self) {
+        loop {
+            let mut partitions = self.failed.next(usize::MAX).await;
+            tokio::time::sleep(RETRY_AFTER).await;
+
+            partitions.extend(self.failed.take(usize::MAX));
+            for partition in partitions {
+                partition.request_isr_check();
+            }
+        }
+    }
+
     /// Returns the task that sends the changes of ISRs, if there are any.
     fn check(&self, partitions: Vec<Arc<Partition>>) -> Option<JoinHandle<()>> {
-        let Self { replicas, again, batches } = self;
+        let Self { replicas, again, failed, batches } = self;
         let offline_changes = offline::take_changes(&replicas.cx, &partitions);
         if !offline_changes.is_empty() {
             task::spawn_tracked(batches, offline::send(Arc::clone(replicas), offline_changes));
@@ -108,7 +130,11 @@ impl Checks {
                 replicas.isr_checks.troubled.add(partition);
             }
         }
-        (!taken.is_empty()).then(|| task::spawn_tracked(batches, send(Arc::clone(&replicas.cx), taken)))
+
+        if taken.is_empty() {
+            return None;
+        }
+        Some(task::spawn_tracked(batches, send(Arc::clone(&replicas.cx), taken, Arc::clone(failed))))
     }
 }
 
@@ -139,7 +165,7 @@ fn take_changes(cx: &BrokerContext, partitions: &[Arc<Partition>]) -> Vec<SentCh
     partitions.iter().filter_map(take).collect()
 }
 
-async fn send(cx: Arc<BrokerContext>, taken: Vec<SentChange>) {
+async fn send(cx: Arc<BrokerContext>, taken: Vec<SentChange>, failed: Arc<PartitionSet>) {
     let image = cx.image();
     let moves: Vec<_> = taken.iter().map(|sent| moves(&image, &sent.change)).collect();
     let changes = taken.iter().map(|sent| sent.change.clone()).collect();
@@ -149,7 +175,7 @@ async fn send(cx: Arc<BrokerContext>, taken: Vec<SentChange>) {
     }
     let outcomes = cx.metadata.change_partitions(changes).await;
     report_hand_overs(&taken, &outcomes);
-    let mut again = Vec::new();
+
     for ((sent, outcome), (left, joined)) in taken.into_iter().zip(&outcomes).zip(moves) {
         let SentChange { partition, epoch, change } = sent;
         if let Some(epoch) = epoch {
@@ -161,13 +187,7 @@ async fn send(cx: Arc<BrokerContext>, taken: Vec<SentChange>) {
         } else {
             events::ISR_FAILED_CHANGES.count();
             debug!(partition = %partition.name(), ?outcome, "ISR change not made");
-            again.push(partition);
-        }
-    }
-    if !again.is_empty() {
-        tokio::time::sleep(RETRY_AFTER).await;
-        for partition in again {
-            partition.request_isr_check();
+            failed.add(&partition);
         }
     }
 }

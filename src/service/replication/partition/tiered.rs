@@ -150,7 +150,8 @@ impl Partition {
         if let Some(tier) = self.tier()
             && let Some(leader) = tier.leader()
         {
-            leader.set_expired_end(applied.state.tier_offsets_in(tier.generation()).expired_end);
+            let offsets = applied.state.tier_offsets_in(tier.generation());
+            leader.set_noted_offsets(offsets.copied_end, offsets.expired_end);
         }
     }
 

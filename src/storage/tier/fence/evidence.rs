@@ -18,7 +18,7 @@ use crate::types::mutation::{Mutation, mutated};
 /// The most remote segments of one eviction, so that the evidence for the first one is still fresh.
 const VERIFIED_MAX: usize = 32;
 
-/// What the metadata tells a new leader about the manifest.
+/// What the metadata tells a leader about the manifest.
 #[derive(Debug, Clone, Copy)]
 pub struct Expected {
     /// An earlier leader is known to have committed one.
@@ -29,6 +29,13 @@ pub struct Expected {
     pub expired_end: Offset,
     /// An operator has just restored the cluster from this bucket, so its manifest is not outdated.
     pub is_restored: bool,
+}
+
+impl Expected {
+    /// Whether the metadata says that records were copied. None are evicted before.
+    pub fn has_copy(self) -> bool {
+        self.copied_end > Offset::ZERO
+    }
 }
 
 impl Fence {
@@ -51,7 +58,7 @@ impl Fence {
 
         // Retention during an outage leaves a gap too, which looks the same in the bucket. So leaders note that one in the metadata first.
         // A log from before the first copy may begin anywhere.
-        if expected.copied_end > Offset::ZERO && local_start > expected.expired_end {
+        if expected.has_copy() && local_start > expected.expired_end {
             return Err(TierError::Gap(local_start));
         }
 

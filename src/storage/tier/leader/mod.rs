@@ -44,7 +44,7 @@ pub struct Leadership {
 
 /// What the partition learns from the store's threads.
 pub trait Listener: Send + Sync {
-    /// The manifest is known now, or the metadata may have to note [`TierLeader::progress`].
+    /// The metadata may have to note [`TierLeader::progress`].
     fn progressed(&self);
     /// Reads that had to wait can go on.
     fn readable(&self);
@@ -56,7 +56,8 @@ pub struct TierLeader {
     storage: Arc<RemoteStorage>,
     prefix: String,
     log: Arc<Log>,
-    expected: Expected,
+    /// Its offsets follow the metadata.
+    expected: Mutex<Expected>,
     listener: Weak<dyn Listener>,
     /// Not held during an upload, so that DeleteRecords does not wait for one.
     fence: tokio::sync::Mutex<Fence>,
@@ -64,8 +65,6 @@ pub struct TierLeader {
     manifest: ArcSwapOption<Manifest>,
     /// The end of the manifest that this leader has last committed.
     confirmed_end: Mutex<Option<Offset>>,
-    /// The present value of [`Expected::expired_end`].
-    expired_end: Mutex<Offset>,
     status: Mutex<Status>,
     ahead: Mutex<ReadAhead>,
     changed: Arc<Notify>,
@@ -135,11 +134,10 @@ impl TierLeader {
             fence: Fence::new(prefix.clone(), term, Limits::default()).into(),
             manifest: ArcSwapOption::empty(),
             confirmed_end: Mutex::default(),
-            expired_end: Mutex::new(expected.expired_end),
             status: Mutex::default(),
             ahead: Mutex::default(),
             changed: Arc::clone(&changed),
-            expected,
+            expected: Mutex::new(expected),
             listener: Weak::clone(&listener),
             wake: Arc::new(move || {
                 changed.notify_waiters();
@@ -195,9 +193,15 @@ impl TierLeader {
         self.listener.upgrade().inspect(|listener| listener.progressed());
     }
 
-    /// To be called when the metadata has a new [`Expected::expired_end`].
-    pub fn set_expired_end(&self, end: Offset) {
-        *self.expired_end.lock() = end;
+    fn expected(&self) -> Expected {
+        *self.expected.lock()
+    }
+
+    /// To be called when the metadata has new values for these offsets of [`Expected`].
+    pub fn set_noted_offsets(&self, copied_end: Offset, expired_end: Offset) {
+        let mut expected = self.expected.lock();
+        expected.copied_end = copied_end;
+        expected.expired_end = expired_end;
     }
 
     pub fn status(&self) -> Status {
@@ -246,7 +250,7 @@ impl TierLeader {
     pub async fn compare_log(&self, manifest: &Manifest, end: Offset) -> Result<Comparison, Unusable> {
         let last = self.log.batch_before(end.min(manifest.end)).await?;
         let offsets = self.log.log_start_offset()..end;
-        Ok(plan::compare(manifest, offsets, last, self.expected.is_restored, |offset| {
+        Ok(plan::compare(manifest, offsets, last, self.expected().is_restored, |offset| {
             self.log.epoch_of(offset)
         }))
     }
@@ -321,7 +325,6 @@ impl TierLeader {
         if self.manifest.load().as_ref().is_none_or(|known| !Arc::ptr_eq(known, manifest)) {
             let is_first = self.manifest.swap(Some(Arc::clone(manifest))).is_none();
             if is_first {
-                self.report_progress();
                 (self.wake)();
             }
         }

@@ -143,8 +143,8 @@ impl Rounds<'_> {
         leader.log.ready().await.map_err(ReadError::from)?;
 
         let planner = self.planner(fence.wanted()).await?;
-        fence.check_claim(&leader.storage.store, has_manifest, leader.expected, planner).await?;
-        fence.keep_unlisted_if_outdated(leader.expected);
+        fence.check_claim(&leader.storage.store, has_manifest, leader.expected(), planner).await?;
+        fence.keep_unlisted_if_outdated(leader.expected());
         leader.commit(fence).await
     }
 
@@ -248,6 +248,11 @@ impl Rounds<'_> {
         let Some(confirmed) = fence.confirmed().cloned() else { return Ok(Next::AfterInterval) };
         let due_end = self.planner(&confirmed).await?.local_from();
         let start = self.local.start;
+        if start < due_end && !leader.expected().has_copy() {
+            // Rule R2. Otherwise the next leader could take an outdated manifest for the newest one.
+            leader.report_progress();
+            return Ok(Next::AfterInterval);
+        }
 
         let copied_end = fence.verify(&leader.storage.store, start..due_end).await?;
         drop(fence);
@@ -334,7 +339,7 @@ impl TierLeader {
     /// Removes the records before the manifest's start from the log, as far as the bucket or the metadata accounts for them.
     async fn remove_expired(&self) {
         let Some(progress) = self.progress() else { return };
-        let start = progress.allowed_start(*self.expired_end.lock());
+        let start = progress.allowed_start(self.expected().expired_end);
         self.raise_local_start(start, RemovalReason::BeforeStart { start }).await;
     }
 
