@@ -65,7 +65,7 @@ pub(super) async fn client(mut channel: Channel, token: Option<HeaderValue>) -> 
     Client::from_channel(channel, Some(options)).await.map_err(|error| CallError::of(error, true))
 }
 
-/// Reads a key that nobody writes.
+/// Reads an unused key.
 pub(super) async fn read(channel: Channel, token: Option<HeaderValue>) -> Result<(), CallError> {
     let response = client(channel, token).await?.get(UNUSED_KEY, None).await;
     response.map(drop).map_err(|error| CallError::of(error, true))

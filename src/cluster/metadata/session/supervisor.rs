@@ -187,9 +187,11 @@ impl Supervisor {
                 RETRY
             }
             Err(error) => {
-                if matches!(error, MetadataError::NoSpace | MetadataError::DuplicateNodeId { .. }) {
+                match &error {
+                    // As for a renewal, an etcd that refuses the login is as good as unreachable.
+                    MetadataError::Refused { why, .. } => self.session.note_unreachable(Traffic::Lease, why),
                     // The lease may have ended in an outage, which is over now.
-                    self.session.note_reachable(Traffic::Lease);
+                    _ => self.session.note_reachable(Traffic::Lease),
                 }
                 self.session.note_failed_registration(error);
                 REFUSED_RETRY
