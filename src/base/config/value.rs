@@ -195,10 +195,15 @@ fn in_units(key: &Key, text: &str) -> Result<Option<i64>, String> {
     Ok(None)
 }
 
+/// Whether the text of a boolean setting means true. Apache Kafka keeps that text as the client has spelled it.
+pub fn is_true(text: impl AsRef<str>) -> bool {
+    text.as_ref().trim().eq_ignore_ascii_case("true")
+}
+
 pub(super) fn parse_type(kind: Kind, text: &str) -> Result<Value, String> {
     let trimmed = text.trim();
     match kind {
-        Kind::Boolean if trimmed.eq_ignore_ascii_case("true") => Ok(Value::Boolean(true)),
+        Kind::Boolean if is_true(text) => Ok(Value::Boolean(true)),
         Kind::Boolean if trimmed.eq_ignore_ascii_case("false") => Ok(Value::Boolean(false)),
         Kind::Boolean => Err("must be true or false".to_owned()),
         Kind::Int => integer(trimmed, i32::MIN.into(), i32::MAX.into()),

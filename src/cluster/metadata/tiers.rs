@@ -14,6 +14,7 @@ use super::features::{self, STRAY_LOGS, TIERED_VERSION};
 use super::image::{ClusterImage, ConfigEntity, TopicImage};
 use super::keys::{Key, Keys, Position, Setting, ValueError};
 use super::txn::{Guard, GuardedTxn};
+use crate::config::value::is_true;
 use crate::types::{Offset, TopicId};
 
 /// The setting of a topic.
@@ -151,7 +152,7 @@ fn last_backup_in(entries: &Entries) -> Result<Option<Position>, ValueError> {
 
 /// Whether a topic with these settings of its own is tiered.
 pub fn is_enabled(settings: &Entries) -> bool {
-    settings.get(ENABLE).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+    settings.get(ENABLE).is_some_and(is_true)
 }
 
 // The following functions change entries in place, so that those of later versions stay.

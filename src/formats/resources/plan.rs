@@ -13,6 +13,7 @@ use super::owners::Owners;
 use super::{Desired, DesiredTopic, remarks, subject};
 use crate::client::admin::configs::Resource;
 use crate::config::registry;
+use crate::config::value::is_true;
 use crate::metadata::tiers;
 use crate::security::Secret;
 use crate::security::authorizer::{Acl, Permission};
@@ -329,7 +330,7 @@ impl Plan {
             };
             let change = Change::of_value(subject, old, new, Step::Config(of, key.to_owned()));
             // The file may be older than the topic's tiering.
-            let was_tiered = key == tiers::ENABLE && old.is_some_and(|old| old.eq_ignore_ascii_case("true"));
+            let was_tiered = key == tiers::ENABLE && old.is_some_and(is_true);
             let why = "that would delete the topic's records in the bucket. Write true to keep them. To delete them, write false and \
                  remote.log.delete.on.disable: true";
             self.changes.push(if was_tiered && new.is_none() { change.refused(why.into()) } else { change });

@@ -11,6 +11,7 @@ use crate::admin::prelude::*;
 use crate::client::admin::configs::Resource;
 use crate::client::reports::TierReport;
 use crate::config::ConfigSource;
+use crate::config::value::is_true;
 use crate::metadata::tiers::ENABLE;
 use crate::types::ids::encode_uuid;
 
@@ -80,10 +81,8 @@ async fn describe_topic(
     let ends = cluster.known_offsets(std::slice::from_ref(topic), END).await;
     let configs = cluster.describe_configs(&Resource::Topic(name.to_owned())).await;
     let configs = cluster.gaps.note(configs).unwrap_or_default();
-    let is_tiered = configs.iter().any(|entry| {
-        entry.key == ENABLE
-            && entry.value.as_ref().is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
-    });
+    let is_tiered =
+        configs.iter().any(|entry| entry.key == ENABLE && entry.value.as_deref().is_some_and(is_true));
     let mut reports = BTreeMap::new();
     if is_tiered {
         reports = tiers::reports(cluster, std::slice::from_ref(topic)).await.remove(name).unwrap_or_default();

@@ -7,6 +7,7 @@ use jiff::{Span, SpanRelativeTo};
 
 use super::groups::Range;
 use super::table::keys;
+use crate::config::value::is_true;
 use crate::types::Millis;
 
 /// The default of `share.record.retry.backoff.max.ms`.
@@ -76,7 +77,7 @@ pub struct DeadLetterTopic<'a> {
 impl<'a> DeadLetterTopic<'a> {
     /// The dead-letter topic of a group with these configuration overrides.
     pub fn of(group: Option<&'a BTreeMap<String, String>>) -> Option<Self> {
-        let has_copies = own(group, "errors.deadletterqueue.copy.record.enable").eq_ignore_ascii_case("true");
+        let has_copies = is_true(own(group, "errors.deadletterqueue.copy.record.enable"));
         Some(Self { name: own(group, DEAD_LETTER_TOPIC), has_copies }).filter(|topic| !topic.name.is_empty())
     }
 }

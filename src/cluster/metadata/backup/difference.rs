@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
+use crate::config::value::is_true;
 use crate::metadata::features::FEATURES;
 use crate::metadata::image::{ClusterImage, ConfigEntity};
 use crate::metadata::keys::{Key, Setting, UndeleteInfo};
@@ -75,7 +76,6 @@ const DATA_LOSS_SETTINGS: [(&str, &str, SaferValues); 9] = [
 impl SaferValues {
     /// Whether `after` may keep fewer records than `before`. `None`: the value is unknown.
     fn is_lost(self, before: Option<&str>, after: Option<&str>) -> bool {
-        let is_on = |text: &str| text.trim().eq_ignore_ascii_case("true");
         match self {
             Self::Larger => {
                 let limit = |text: &str| {
@@ -90,8 +90,8 @@ impl SaferValues {
                 };
                 !words(after.unwrap_or("compact,delete")).is_subset(&words(before.unwrap_or_default()))
             }
-            Self::Off => after.is_none_or(is_on) && !before.is_some_and(is_on),
-            Self::On => before.is_some_and(is_on) && !after.is_some_and(is_on),
+            Self::Off => after.is_none_or(is_true) && !before.is_some_and(is_true),
+            Self::On => before.is_some_and(is_true) && !after.is_some_and(is_true),
         }
     }
 }

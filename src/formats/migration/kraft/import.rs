@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{BROKER, CLIENT_METRICS, GROUP, KafkaMetadata, KafkaTopic, QuotaParts, TOPIC};
 use crate::metadata::backup::Backup;
-use crate::metadata::features;
 use crate::metadata::image::{ConfigEntity, PartitionImage, ReplicaEntry};
 use crate::metadata::keys::{
     AclsValue, ClusterValue, ConfigValue, Key, ProducerIdsValue, TopicNameValue, TopicValue,
 };
+use crate::metadata::{features, tiers};
 use crate::migration::kraft_records::{AccessControlEntry, Partition, UserScramCredential};
 use crate::migration::replicas::Difference;
 use crate::security::authorizer::{
@@ -21,9 +21,6 @@ use crate::types::{BrokerEpoch, BrokerId, LeaderEpoch, Millis, TopicId, TopicNam
 
 /// Checks a dynamic configuration; the error says why ketcd refuses it.
 pub type CheckConfig<'a> = dyn Fn(&ConfigEntity, &str, &str) -> Result<(), String> + 'a;
-
-/// The key of a topic whose older records are in other storage.
-const REMOTE_STORAGE: &str = "remote.storage.enable";
 
 struct Import<'a> {
     backup: Backup,
@@ -78,7 +75,7 @@ impl Import<'_> {
             return self.leave_out(what, "the name is not valid");
         };
         let config = metadata.configs.get(&(TOPIC, topic.name.clone()));
-        if config.and_then(|config| config.get(REMOTE_STORAGE)).is_some_and(|value| value == "true") {
+        if config.is_some_and(tiers::is_enabled) {
             return self.leave_out(
                 what,
                 "its older records are in remote storage, in a format that ketcd does not read",

@@ -6,7 +6,7 @@ use uuid::Uuid;
 
 use super::export::{Directories, Release, export, is_exported};
 use super::import::import;
-use super::{KafkaMetadata, TOPIC, log};
+use super::{KafkaMetadata, KafkaTopic, TOPIC, log};
 use crate::metadata::backup::Backup;
 use crate::metadata::image::ConfigEntity;
 use crate::metadata::keys::{AclsValue, ClusterValue, ConfigValue, Key, TopicNameValue, TopicValue};
@@ -137,4 +137,16 @@ fn changes_and_deletions_are_applied_in_order() {
     let left =
         BTreeMap::from([((TOPIC, "kept".to_owned()), BTreeMap::from([("b".to_owned(), "2".to_owned())]))]);
     assert_eq!(metadata.configs, left);
+}
+
+#[test]
+fn tiered_topic_is_left_out_in_each_spelling_of_true() {
+    for text in ["true", "True", " TRUE "] {
+        let mut metadata = KafkaMetadata::default();
+        metadata.topics.insert(TopicId::ZERO, KafkaTopic { name: "t".into(), ..KafkaTopic::default() });
+        metadata.configs.insert((TOPIC, "t".into()), [("remote.storage.enable".into(), text.into())].into());
+
+        let (_, differences) = import(&metadata, "cluster", 1, &|_, _, _| Ok(()));
+        assert!(differences.iter().any(|difference| difference.why.contains("remote storage")), "{text:?}");
+    }
 }

@@ -10,6 +10,7 @@ use super::leaving::{LEAVING, check_leaving, is_leaving};
 use super::topics::{check_tiering, not_found};
 use crate::broker::context::dynamic;
 use crate::broker::errors::ApiError;
+use crate::config::value::is_true;
 use crate::config::{
     AlterError, AlterOp, CORDONED_LOG_DIRS, Change, Config, DEAD_LETTER_TOPIC, DeadLetterTopic, Owner,
     validate_change,
@@ -129,7 +130,7 @@ impl Admin {
         }
         if let ConfigEntity::Broker(id) = &entity
             && !is_leaving(&image, *id)
-            && altered.get(LEAVING).is_some_and(|value| value == "true")
+            && altered.get(LEAVING).is_some_and(is_true)
         {
             check_leaving(&image, *id)?;
         }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::broker::errors::ApiError;
+use crate::config::value::is_true;
 use crate::controller::kept_logs;
 use crate::controller::substitutes::target_replicas;
 use crate::metadata::image::{ClusterImage, ConfigEntity};
@@ -17,17 +18,8 @@ pub const DRAINING: &str = "ketcd.draining";
 
 /// Whether a broker is marked as leaving the cluster.
 pub fn is_leaving(image: &ClusterImage, id: BrokerId) -> bool {
-    is_marked(image, id, LEAVING)
-}
-
-/// Whether a broker is marked to take no leaderships.
-pub fn is_draining(image: &ClusterImage, id: BrokerId) -> bool {
-    is_marked(image, id, DRAINING)
-}
-
-fn is_marked(image: &ClusterImage, id: BrokerId, key: &str) -> bool {
     let marks = image.config(&ConfigEntity::Broker(id));
-    marks.and_then(|entries| entries.get(key)).is_some_and(|value| value == "true")
+    marks.and_then(|entries| entries.get(LEAVING)).is_some_and(is_true)
 }
 
 /// Whether a broker has left the cluster: it is marked, is not registered, and has neither replicas nor logs that a deleted topic needs.

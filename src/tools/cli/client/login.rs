@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::settings::Settings;
 use crate::admin::{Error, Outcome};
+use crate::config::value::is_true;
 use crate::config::{LoadOptions, Mode};
 use crate::security::client::BearerSettings;
 use crate::security::http::HttpClient;
@@ -68,7 +69,7 @@ impl Sources<'_> {
     }
 
     fn with_password(&self, mechanism: Mechanism) -> Outcome<Login> {
-        if self.get(&[], &["tokenauth"]) == Some("true") {
+        if self.get(&[], &["tokenauth"]).is_some_and(is_true) {
             return Err(Error::invalid(
                 "sasl.jaas.config has tokenauth=true, but commands cannot use delegation tokens",
             ));

@@ -62,7 +62,10 @@ impl ClientSecurityArgs {
 }
 
 fn warn_of_unchecked_certificates(settings: &Settings) {
-    if settings.get(&["enable.ssl.certificate.verification"]) == Some("false") {
+    if settings
+        .get(&["enable.ssl.certificate.verification"])
+        .is_some_and(|text| text.eq_ignore_ascii_case("false"))
+    {
         message!(
             "warning: enable.ssl.certificate.verification=false has no effect: ssl.ca.location names a private CA"
         );

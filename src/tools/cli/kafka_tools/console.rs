@@ -9,6 +9,7 @@ use crate::admin::client::records::Acks;
 use crate::admin::client::{by_leader, no_leader};
 use crate::cli::prelude::*;
 use crate::cli::topic::consume::{self, ConsumeArgs};
+use crate::config::value::is_true;
 use crate::protocol::records::compression::Codec;
 use crate::records::format::Pattern;
 use crate::records::produce::input::LineFormat;
@@ -119,7 +120,7 @@ fn key_separator<'a>(properties: &'a [(String, String)], switch: &str) -> Outcom
     for (key, value) in properties {
         match key.as_str() {
             "key.separator" => separator = value,
-            _ if key == switch => has_keys = value.trim().eq_ignore_ascii_case("true"),
+            _ if key == switch => has_keys = is_true(value),
             _ => return Err(Error::invalid(format!("ketcd's version of this tool has no property {key}"))),
         }
     }

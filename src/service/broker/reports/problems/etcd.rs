@@ -197,7 +197,7 @@ pub(super) fn without_authentication(database: &EtcdDatabase) -> Option<Problem>
 
     let warning = Message {
         fact: "etcd.user is set, but etcd has authentication off",
-        consequence: "whoever can connect to etcd can change the cluster",
+        consequence: "any client that can connect to etcd can change the cluster",
         repair: "create the user (docs/security.md). When all brokers have its password, run `etcdctl auth enable`",
     }
     .of(ProblemKind::EtcdAuthenticationOff, 1);

@@ -15,7 +15,7 @@ mod replication;
 use std::sync::Arc;
 
 use super::Reports;
-use crate::broker::admin::leaving::{is_draining, is_leaving};
+use crate::broker::admin::leaving::is_leaving;
 use crate::client::reports::{Message, Problem, ProblemKind, Severity};
 use crate::controller::kept_logs;
 use crate::replication::Partition;
@@ -53,7 +53,7 @@ impl Reports {
     fn leaderships_drained(&self) -> Option<Problem> {
         let image = self.cx.image();
         let id = self.cx.id();
-        if !is_draining(&image, id) || is_leaving(&image, id) {
+        if !self.cx.config.is_draining(&self.cx.dynamic(&image)) || is_leaving(&image, id) {
             return None;
         }
 
@@ -61,7 +61,8 @@ impl Reports {
             fact: "it is drained of leaderships",
             consequence: "the other brokers have its share of the load",
             repair: &format!(
-                "after the maintenance, run `ketcd cluster drain {id} --undo` and `ketcd cluster elect`"
+                "after the maintenance, run `ketcd cluster drain {id} --undo` and `ketcd cluster elect`. If the broker's file has \
+                 ketcd.draining, first remove that and restart it"
             ),
         }
         .of(ProblemKind::LeadershipsDrained, 1);
