@@ -2,6 +2,8 @@
 //!
 //! A data thread calls [`forbid_blocking`] once. From then on every file system call of [`sys`](super) that may block (open, fsync,
 //! fallocate, rename, a read of absent pages) is counted, and fails an assertion in debug builds.
+//!
+//! A write into the page cache is not among these, because it blocks only if the disk hangs. The control thread must avoid even that.
 
 use std::cell::Cell;
 use std::marker::PhantomData;
@@ -9,6 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 thread_local! {
     static FORBIDDEN: Cell<bool> = const { Cell::new(false) };
+    static IS_CONTROL_THREAD: Cell<bool> = const { Cell::new(false) };
 }
 
 static BLOCKED_CALLS: AtomicU64 = AtomicU64::new(0);
@@ -30,6 +33,16 @@ impl Drop for BlockingForbidden {
     fn drop(&mut self) {
         FORBIDDEN.set(self.before);
     }
+}
+
+/// Marks this thread as the one that replaces blocked threads and hands leaderships over when a disk hangs.
+pub fn mark_control_thread() {
+    IS_CONTROL_THREAD.set(true);
+}
+
+#[inline]
+pub fn is_control_thread() -> bool {
+    IS_CONTROL_THREAD.get()
 }
 
 /// The number of forbidden calls in this process. Any value but 0 is a bug.

@@ -16,7 +16,7 @@ pub mod socket;
 pub mod timer;
 pub mod volume;
 
-pub use blocking::{blocked_calls, forbid_blocking};
+pub use blocking::{blocked_calls, forbid_blocking, is_control_thread, mark_control_thread};
 pub use files::lock::DirectoryLock;
 pub use files::map::Map;
 pub use files::sendfile::{FilesOfSlices, MappedFile, SendableFile};

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use harness::client::share_member::{REJECT, ShareMember, configure, from_earliest};
 use harness::client::{self, View, batch, produce_request};
 use harness::cluster::Options;
 use harness::disk::{Disk, MemoryDisk};
@@ -12,6 +13,7 @@ use ketcd::protocol::records::BatchBuilder;
 use ketcd::protocol::records::batch::ATTRIBUTE_TRANSACTIONAL;
 
 use super::cluster;
+use crate::cluster::share_consumers;
 
 const KAFKA_STORAGE_ERROR: i16 = 56;
 /// Long enough that no session ends on a busy machine: the test shows that broker 1 keeps the leaderships of its other directory.
@@ -117,6 +119,48 @@ fn frozen_disk_loses_its_replicas_until_it_thaws_and_the_other_directory_goes_on
         drop(frozen);
         until_health_says(&cluster, "").await;
         until_written(&cluster, "only-a", "after").await;
+        cluster.assert_all_well();
+    });
+}
+
+#[test]
+fn dead_letter_for_a_frozen_disk_does_not_keep_the_broker_from_handing_over() {
+    scenario::run(async {
+        let folder = directory();
+        let root = folder.path().display();
+        let frozen_path = folder.path().join("1/a");
+        let Ok(disk) = Disk::mount(&frozen_path, "128M").inspect_err(|why| skip(why)) else { return };
+        let settings =
+            vec![format!("log.dirs={root}/{{id}}/a,{root}/{{id}}/b"), share_consumers::SETTING.to_owned()];
+        let Some(mut cluster) =
+            cluster(Options { session_ttl: HANG_LIMIT, settings, ..Options::default() }).await
+        else {
+            return;
+        };
+        let address = cluster.brokers[&1].bootstrap();
+
+        // Only the dead letters are on that disk, so nothing else delays the first one.
+        create(&cluster, "dlq.jobs", &[1, 2, 3], &[("errors.deadletterqueue.group.enable", "true")]).await;
+        assert!(frozen_path.join("dlq.jobs-0").exists());
+        let cordon = format!("cordoned.log.dirs={}", frozen_path.display());
+        cluster.brokers[&1].run(&["config", "set", "--broker", "1", &cordon]).ok();
+
+        create(&cluster, "jobs", &[1], &[]).await;
+        from_earliest(&address, "workers").await;
+        assert!(
+            configure(&address, "workers", "errors.deadletterqueue.topic.name", "dlq.jobs").await.is_none()
+        );
+        let mut member = ShareMember::join(&address, "workers", "m", "jobs").await;
+        member.wait().await;
+
+        let frozen = disk.freeze();
+        // The response may wait for the disk.
+        let _ = tokio::time::timeout(WRITE_LIMIT, member.acknowledge(0..1, REJECT)).await;
+        cluster.until("dlq.jobs", "the partition goes on without broker 1", is_without_broker_1).await;
+        until_written(&cluster, "dlq.jobs", "meanwhile").await;
+
+        drop(frozen);
+        until_health_says(&cluster, "").await;
         cluster.assert_all_well();
     });
 }

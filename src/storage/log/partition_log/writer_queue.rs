@@ -20,6 +20,7 @@ use super::writer::{QUICK_WRITE_MAX, Writer};
 use crate::log::background::io_threads::Work;
 use crate::log::background::stop_signal::Stop;
 use crate::log::error::{ReadError, Unusable};
+use crate::sys;
 use crate::types::MaybeFuture;
 
 /// How often a blocked thread checks whether it should give up.
@@ -166,6 +167,11 @@ impl Log {
     /// Takes the writer for this thread, if the log is open, no storage thread has the writer, and a write would probably not wait for the
     /// disk. Such a wait would stall all connections of this thread.
     pub(super) fn try_take_writer(self: &Arc<Self>) -> Option<WriterGuard<'_>> {
+        // If this write blocked the control thread, the broker would keep its session and its leaderships, and serve nothing (rule B5).
+        if sys::is_control_thread() {
+            return None;
+        }
+
         let others_wait = self.writes.quick.try_lock_for(QUICK_WRITE_MAX)?;
         let mut queue = self.writes.queue.lock();
         let WriterState::Open(writer) = &queue.state else { return None };

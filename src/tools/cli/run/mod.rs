@@ -276,6 +276,7 @@ async fn run(
     mut stop: impl AsyncFnMut() -> &'static str,
     ready: impl FnOnce(&Node),
 ) -> Outcome {
+    sys::mark_control_thread();
     sys::host::use_ordinary_pages();
     sys::host::raise_limits();
     sys::sigbus::install()
@@ -317,6 +318,9 @@ pub fn start_error(error: &anyhow::Error) -> Error {
             MetadataError::Unreachable { .. } => Error::new(ErrorKind::Unreachable, text).help(
                 "start etcd, or set etcd.endpoints to where it runs (embedded: one inside this process)",
             ),
+            MetadataError::Refused { .. } => config(text)
+                .help("check etcd.user, etcd.password and the role of that user in etcd")
+                .help("with etcd.user, etcd needs authentication: etcdctl auth enable (docs/security.md)"),
             passing if passing.retriable() => Error::new(ErrorKind::Temporary, text),
             _ => config(text),
         };

@@ -91,7 +91,7 @@ impl Log {
                 log.append_blocking(state, &mut batch, leader_epoch, options, now)
             }
         };
-        // Coordinators append under their locks, and on the thread that hands leaderships over: neither may block on a disk that hangs.
+        // Coordinators append under their locks, which must not be held while a disk hangs.
         let guard = if matches!(options.origin, Origin::Client) { self.try_take_writer() } else { None };
         let Some(mut guard) = guard else {
             return self.sync_if_required(self.submit(blocking_append(batch)), &config);
