@@ -71,8 +71,8 @@ pub fn offsets_to_note(mut offsets: TierOffsets, progress: Progress) -> TierOffs
     if offsets.copied_end == Offset::ZERO || progress.confirmed_end < offsets.copied_end {
         offsets.copied_end = progress.confirmed_end;
     }
-    if progress.local_start > progress.confirmed_end {
-        offsets.expired_end = offsets.expired_end.max(progress.local_start);
+    if progress.start > progress.confirmed_end {
+        offsets.expired_end = offsets.expired_end.max(progress.start);
     }
     offsets
 }
@@ -85,8 +85,8 @@ mod tests {
         TierOffsets { generation: 0, copied_end: at(copied_end), expired_end: at(expired_end) }
     }
 
-    fn progress(confirmed_end: i64, local_start: i64) -> Progress {
-        Progress { confirmed_end: at(confirmed_end), local_start: at(local_start) }
+    fn progress(confirmed_end: i64, start: i64) -> Progress {
+        Progress { confirmed_end: at(confirmed_end), start: at(start) }
     }
 
     fn at(offset: i64) -> Offset {

@@ -252,14 +252,14 @@ pub fn first_gap(manifest: &Manifest, local_start: Offset) -> Option<Range<Offse
 pub struct Progress {
     /// The end of the confirmed manifest.
     pub confirmed_end: Offset,
-    /// Where the log begins without its expired records.
-    pub local_start: Offset,
+    /// The partition's start. All earlier records are deleted for clients, in both tiers.
+    pub start: Offset,
 }
 
 impl Progress {
     /// Where the log may begin, if the metadata has this `expired_end`. The next leader takes any other gap for a lost manifest (rule R7).
     pub fn allowed_start(self, expired_end: Offset) -> Offset {
-        self.local_start.min(self.confirmed_end.max(expired_end))
+        self.start.min(self.confirmed_end.max(expired_end))
     }
 }
 

@@ -76,13 +76,14 @@ fn whole_copy_whose_records_have_expired_does_not_hide_later_ones() {
 }
 
 #[test]
-fn gap_that_retention_has_left_in_an_outage_is_no_loss_for_the_next_leader() {
+fn gap_that_retention_has_left_in_an_outage_is_no_loss_for_the_next_leader_whatever_its_retention() {
     run(1, &[], async |tiered| {
         let partition = tiered.create_evicted(&[1]).await;
         tiered.bucket.refuse();
         partition.configure(&[("retention.bytes", &bytes_of(5))]).await;
         partition.write(7..15).await;
         tiered.until_segments(1, &[10, 12, 14]);
+        partition.configure(&[("retention.bytes", "-1")]).await;
 
         tiered.cluster.stop(1);
         tiered.bucket.heal();

@@ -133,6 +133,11 @@ impl Leader {
         };
         let has_manifest = fence.claim(&shared.store).await?;
 
+        let start = at(self.log.borrow().start);
+        if has_manifest && expected.has_expired_gap(fence.wanted(), start) {
+            trim(fence, start);
+        }
+
         let local = self.log.borrow().local(fence.wanted().end);
         let planner = Planner {
             manifest: fence.wanted(),
@@ -154,20 +159,19 @@ impl Leader {
         let shared = &self.shared;
         let committed = fence.commit(&shared.store).await;
 
-        if let Some(progress) = self.progress(fence) {
+        if let Some(progress) = Self::progress(fence) {
             shared.had_manifest.set(true);
             shared.offsets.update(|noted| offsets_to_note(noted, progress));
         }
         committed
     }
 
-    fn progress(&self, fence: &Fence) -> Option<Progress> {
-        let local_start = at(self.log.borrow().start).max(fence.wanted().start);
-        Some(Progress { confirmed_end: fence.confirmed()?.end, local_start })
+    fn progress(fence: &Fence) -> Option<Progress> {
+        Some(Progress { confirmed_end: fence.confirmed()?.end, start: fence.wanted().start })
     }
 
     fn remove_expired(&self, fence: &Fence) {
-        let start = self.progress(fence).unwrap().allowed_start(self.shared.offsets.get().expired_end);
+        let start = Self::progress(fence).unwrap().allowed_start(self.shared.offsets.get().expired_end);
         self.log.borrow_mut().raise_start(start);
     }
 

@@ -36,6 +36,12 @@ impl Expected {
     pub fn has_copy(self) -> bool {
         self.copied_end > Offset::ZERO
     }
+
+    /// Whether retention has left a gap between `manifest` and the log, during an outage of the store. A new leader completes that deletion,
+    /// also if the retention was raised since.
+    pub fn has_expired_gap(self, manifest: &Manifest, local_start: Offset) -> bool {
+        manifest.end < local_start && local_start <= self.expired_end
+    }
 }
 
 impl Fence {
@@ -56,13 +62,12 @@ impl Fence {
             return Ok(());
         }
 
-        // Retention during an outage leaves a gap too, which looks the same in the bucket. So leaders note that one in the metadata first.
-        // A log from before the first copy may begin anywhere.
-        if expected.has_copy() && local_start > expected.expired_end {
+        // The caller has closed the gap if the metadata says that it has expired. A log from before the first copy may begin anywhere.
+        if expected.has_copy() {
             return Err(TierError::Gap(local_start));
         }
 
-        // Such a gap also means that all that was copied before the log has expired.
+        // Earlier versions have noted nothing. If their retention has left the gap, all that was copied before the log has expired too.
         let mut copied = Manifest::clone(&self.wanted);
         if let Some(unlisted) = self.last_unlisted(bucket, copied.end..local_start).await? {
             copied.end = unlisted.end;

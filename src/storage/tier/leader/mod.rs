@@ -183,10 +183,10 @@ impl TierLeader {
 
     /// `None` before the first commit, and so in a rehearsal.
     pub fn progress(&self) -> Option<Progress> {
-        // ORDER: records that are copied and evicted in between must not look like a gap.
-        let local_start = self.log.log_start_offset().max(self.manifest()?.start);
+        // ORDER: records that are copied and expire in between must not look like a gap.
+        let start = self.manifest()?.start;
         let confirmed_end = (*self.confirmed_end.lock())?;
-        Some(Progress { confirmed_end, local_start })
+        Some(Progress { confirmed_end, start })
     }
 
     fn report_progress(&self) {

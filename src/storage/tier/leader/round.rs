@@ -142,6 +142,11 @@ impl Rounds<'_> {
         let has_manifest = fence.claim(&leader.storage.store).await?;
         leader.log.ready().await.map_err(ReadError::from)?;
 
+        let start = leader.log.log_start_offset();
+        if has_manifest && leader.expected().has_expired_gap(fence.wanted(), start) {
+            leader.trim(fence, start, RemovalReason::BeforeStart { start })?;
+        }
+
         let planner = self.planner(fence.wanted()).await?;
         fence.check_claim(&leader.storage.store, has_manifest, leader.expected(), planner).await?;
         fence.keep_unlisted_if_outdated(leader.expected());
