@@ -1,6 +1,6 @@
 //! Share groups with real clients and Apache Kafka's tools, and Kafka's answers beside those of ketcd.
 
-use harness::share_workers::Worker;
+use harness::share_workers::{SMALL_POLLS, Worker};
 use harness::{Broker, Java, Wait, Weight, eventually_blocking, skip};
 
 use crate::clients::kafka_tools::{Tools, assert_contains};
@@ -81,7 +81,7 @@ fn two_client_libraries_share_one_partition_and_kafkas_tool_manages_their_group(
     };
     run("TopicCommand", "--create --topic jobs --partitions 1");
     run(SHARE_GROUPS, "--group workers --topic jobs --reset-offsets --to-earliest --execute");
-    let workers = match Worker::both(&broker.bootstrap(), ["workers"; 2], "jobs") {
+    let workers = match Worker::both(&broker.bootstrap(), ["workers"; 2], "jobs", SMALL_POLLS) {
         Ok(workers) => workers,
         Err(why) => return skip(&why),
     };

@@ -18,7 +18,7 @@ pub struct ShareConsumers([Worker; 2]);
 
 impl ShareConsumers {
     /// `None` if the clients are not installed.
-    pub async fn start(cluster: &Cluster) -> Option<Self> {
+    pub async fn start(cluster: &Cluster, poll_records: u32) -> Option<Self> {
         let configs = [("errors.deadletterqueue.group.enable", "true"), ("min.insync.replicas", "2")];
         cluster.create_topic(DEAD_LETTERS, 2, 3, &configs).await;
         let address = &cluster.bootstraps()[0];
@@ -28,7 +28,7 @@ impl ShareConsumers {
                 configure(address, group, "errors.deadletterqueue.topic.name", DEAD_LETTERS).await.is_none()
             );
         }
-        Worker::both(&cluster.bootstraps().join(","), GROUPS, TOPIC)
+        Worker::both(&cluster.bootstraps().join(","), GROUPS, TOPIC, poll_records)
             .inspect_err(|why| skip(why))
             .ok()
             .map(Self)

@@ -3,11 +3,11 @@ import java.util.*;
 import org.apache.kafka.clients.consumer.*;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 
-/** A member of a share group. `tests/harness/src/share_workers.rs` says what it does and prints. Arguments: BOOTSTRAP GROUP TOPIC. */
+/** A member of a share group. `tests/harness/src/share_workers.rs` says what it does and prints. Arguments: BOOTSTRAP GROUP TOPIC POLL_RECORDS. */
 public class ShareWorker {
     public static void main(String[] arguments) throws Exception {
         Map<String, Object> settings = Map.of("bootstrap.servers", arguments[0], "group.id", arguments[1], "share.acknowledgement.mode", "explicit",
-            "max.poll.records", 20, "fetch.max.wait.ms", 100);
+            "max.poll.records", arguments[3], "fetch.max.wait.ms", 100);
         Thread input = new Thread(() -> new Scanner(System.in).hasNext());
         input.start();
         try (var consumer = new KafkaShareConsumer<>(settings, new ByteArrayDeserializer(), new ByteArrayDeserializer())) {

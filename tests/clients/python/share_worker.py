@@ -1,4 +1,7 @@
-"""A member of a share group. `tests/harness/src/share_workers.rs` says what it does and prints. Arguments: BOOTSTRAP GROUP TOPIC."""
+"""A member of a share group. `tests/harness/src/share_workers.rs` says what it does and prints.
+
+Arguments: BOOTSTRAP GROUP TOPIC POLL_RECORDS.
+"""
 
 import sys
 import threading
@@ -23,9 +26,9 @@ def work(consumer: ShareConsumer) -> None:
             print("done", record.partition(), record.offset(), record.delivery_count(), flush=True)
 
 
-def main(bootstrap: str, group: str, topic: str) -> None:
+def main(bootstrap: str, group: str, topic: str, poll_records: str) -> None:
     consumer = ShareConsumer({"bootstrap.servers": bootstrap, "group.id": group, "share.acknowledgement.mode": "explicit",
-                              "max.poll.records": 20, "fetch.wait.max.ms": 100, "log_level": 0})
+                              "max.poll.records": int(poll_records), "fetch.wait.max.ms": 100, "log_level": 0})
     consumer.subscribe([topic])
     reader = threading.Thread(target=sys.stdin.read, daemon=True)
     reader.start()

@@ -239,3 +239,20 @@ mod seeded {
         scenario::run(replace_after_a_move(Some("E18Deletes")));
     }
 }
+
+#[test]
+fn deleted_topic_that_comes_back_without_its_only_disk_is_reported_and_can_be_deleted_again() {
+    scenario::run(async {
+        let Some(mut operator) = Operator::start(1, None).await else { return };
+        let topic = operator.create_topic(1, 1, false).await;
+        let leader = operator.cluster.view(&topic).await.partitions[&0].leader;
+        let way = RestoreMethod::Replace(operator.backup());
+        operator.delete(&topic);
+
+        operator.restore(Restore { way, stopped: vec![leader], new_disk: Some(leader) }).await;
+        eventually_blocking("health reports the lost log", || {
+            operator.attempt("cluster health -o json").stdout.contains("lost_logs")
+        });
+        operator.repair().await;
+    });
+}

@@ -12,6 +12,12 @@ fn names_in(list: &Value) -> BTreeSet<String> {
     list.as_array().unwrap().iter().map(|topic| topic["name"].as_str().unwrap().to_owned()).collect()
 }
 
+/// Whether a stray has records that a leader lacked. A log that was compacted beyond the leader's end is kept whole, as an ordinary stray.
+fn is_set_aside(stray: &Value, topics: &Value) -> bool {
+    let is_in_use = topics.as_array().unwrap().iter().any(|topic| topic["id"] == stray["topic_id"]);
+    !stray["set_aside_ms"].is_null() || (stray["topic"] == "compacted" && !is_in_use)
+}
+
 impl Operator {
     /// Waits until all brokers follow the restored etcd. `refusals`: how many there were before a restore that they may refuse.
     pub(super) async fn until_restored(&mut self, mut refusals: Option<usize>) {
@@ -44,7 +50,10 @@ impl Operator {
             } else if said.contains("records_set_aside") {
                 self.read_set_aside().await;
             } else if said.contains("ketcd topic strays") {
+                self.read_set_aside().await;
                 self.adopt_or_delete_strays();
+            } else if let Some(topic) = self.given_up_topic_without_log(&said) {
+                self.run(&format!("topic delete {topic} --now --yes"));
             } else if let Some(broker) =
                 self.cluster.ids().into_iter().find(|id| said.contains(&format!("drain {id} --undo")))
             {
@@ -54,6 +63,16 @@ impl Operator {
             }
             wait.again(said).await;
         }
+    }
+
+    /// A restore brings a deleted topic back, although the disk with its only replica may have been replaced since.
+    fn given_up_topic_without_log(&self, health: &str) -> Option<String> {
+        let (_, partitions) = health.split_once("has found no log for")?;
+        let (partitions, _) = partitions.split_once(')')?;
+
+        let in_use = names_in(&self.attempt("topic list -o json").json());
+        let topic = in_use.into_iter().find(|name| partitions.contains(&format!("{name}-")))?;
+        if self.records.topics().contains_key(&topic) { None } else { Some(topic) }
     }
 
     pub(super) fn has_held_values(&self) -> bool {
@@ -77,8 +96,8 @@ impl Operator {
 
     /// Makes topics of the records that were set aside, notes their values, and deletes them.
     pub(super) async fn read_set_aside(&mut self) {
-        let strays = self.attempt("topic strays -o json").json();
-        let set_aside = strays.as_array().unwrap().iter().filter(|log| !log["set_aside_ms"].is_null());
+        let Some((strays, listed)) = self.strays_and_topics() else { return };
+        let set_aside = strays.as_array().unwrap().iter().filter(|log| is_set_aside(log, &listed));
         for id in set_aside.map(|log| log["topic_id"].as_str().unwrap()).collect::<BTreeSet<_>>() {
             let name = self.new_name("aside");
             self.run(&format!("topic adopt {id} --name {name} -c remote.storage.enable=false"));
@@ -97,21 +116,25 @@ impl Operator {
         values.lines().map(str::to_owned).collect()
     }
 
-    /// Adopts the logs of topics that have vanished, and deletes the others.
-    fn adopt_or_delete_strays(&self) {
+    fn strays_and_topics(&self) -> Option<(Value, Value)> {
         let strays = self.attempt("topic strays -o json");
         let listed = self.attempt("topic list -o json");
         if strays.code != 0 || listed.code != 0 {
-            return;
+            return None;
         }
-        let strays = strays.json();
-        let in_use = names_in(&listed.json());
+        Some((strays.json(), listed.json()))
+    }
+
+    /// Adopts the logs of topics that have vanished, and deletes the others.
+    fn adopt_or_delete_strays(&self) {
+        let Some((strays, listed)) = self.strays_and_topics() else { return };
+        let in_use = names_in(&listed);
         let text = |value: &Value| value.as_str().unwrap().to_owned();
         let topics: BTreeSet<_> = strays
             .as_array()
             .unwrap()
             .iter()
-            .filter(|log| log["set_aside_ms"].is_null())
+            .filter(|log| !is_set_aside(log, &listed))
             .map(|log| (text(&log["topic"]), text(&log["topic_id"])))
             .collect();
         for (name, id) in topics {

@@ -14,6 +14,7 @@ use harness::load::health::HealthCheck;
 use harness::load::producer::ProducerOptions;
 use harness::load::tiers::{self, Outage};
 use harness::load::{Load, TOPIC, Workload, disk_faults};
+use harness::share_workers::LARGE_POLLS;
 use harness::{Cluster, Random, disk, scenario, skip};
 
 use super::{cluster, name_servers};
@@ -185,7 +186,8 @@ async fn run(mut options: Options, planned: FaultCounts) {
     let partitions = work.partitions;
     let mut load = Load::start(&cluster, work).await;
     let bank = if planned.bank > 0 { Bank::start(&cluster, transactions).await } else { None };
-    let queues = if planned.records > FEW_RECORDS { ShareConsumers::start(&cluster).await } else { None };
+    let queues =
+        if planned.records > FEW_RECORDS { ShareConsumers::start(&cluster, LARGE_POLLS).await } else { None };
     let health = HealthCheck::start(&load, &cluster.bootstraps());
     let begun = Instant::now();
     let mut random = Random::new(planned.seed);

@@ -6,6 +6,7 @@ use harness::cluster::Options;
 use harness::load::faults::{self, InjectedFaults};
 use harness::load::{Load, Workload};
 use harness::program::run;
+use harness::share_workers::SMALL_POLLS;
 use harness::{Broker, Cluster, eventually, scenario};
 use ketcd::client::messages::create_topics_request::CreatableReplicaAssignment;
 use ketcd::client::messages::{BrokerId, FindCoordinatorRequest};
@@ -44,7 +45,7 @@ fn share_groups_get_every_record_and_no_acknowledged_one_again() {
         let Some(mut cluster) = cluster(Options { settings, ..Options::default() }).await else { return };
         let work = Workload { partitions: 3, clients: 0, ..Workload::default() };
         let mut load = Load::start(&cluster, work).await;
-        let Some(queues) = ShareConsumers::start(&cluster).await else { return };
+        let Some(queues) = ShareConsumers::start(&cluster, SMALL_POLLS).await else { return };
         queues.go_on(3).await;
         for id in cluster.ids() {
             faults::kill(&mut cluster, &load, id, &mut InjectedFaults::default()).await;

@@ -15,6 +15,11 @@ use parking_lot::Mutex;
 use crate::Java;
 use crate::process::command;
 
+/// A `max.poll.records` with which a few records need many requests.
+pub const SMALL_POLLS: u32 = 20;
+/// The default of clients. Millions of records would take an hour in small polls.
+pub const LARGE_POLLS: u32 = 500;
+
 /// A partition and an offset.
 pub type PartitionOffset = (i32, i64);
 
@@ -37,7 +42,12 @@ pub struct Worker {
 
 impl Worker {
     /// Apache Kafka's client in `groups[0]`, and librdkafka in `groups[1]`. The error says what is not installed.
-    pub fn both(bootstrap: &str, groups: [&str; 2], topic: &str) -> Result<[Self; 2], String> {
+    pub fn both(
+        bootstrap: &str,
+        groups: [&str; 2],
+        topic: &str,
+        poll_records: u32,
+    ) -> Result<[Self; 2], String> {
         let interpreter = crate::peers().join("python/bin/python");
         if Java::Client.missing().is_some() || !interpreter.is_file() {
             return Err("the share workers are not installed: run make peers".to_owned());
@@ -46,8 +56,8 @@ impl Worker {
         let mut python = command(interpreter);
         python.arg(crate::repository("tests/clients/python/share_worker.py"));
         Ok([
-            Self::start("java", java.args([bootstrap, groups[0], topic])),
-            Self::start("librdkafka", python.args([bootstrap, groups[1], topic])),
+            Self::start("java", java.args([bootstrap, groups[0], topic, &poll_records.to_string()])),
+            Self::start("librdkafka", python.args([bootstrap, groups[1], topic, &poll_records.to_string()])),
         ])
     }
 
