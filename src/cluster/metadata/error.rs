@@ -109,7 +109,10 @@ pub enum MetadataError {
     #[error("this broker is not the controller (any more)")]
     NotController,
     /// Another process is registered under this node id.
-    #[error("node.id {id} is in use by {host}; give this broker another node.id or stop that one")]
+    #[error(
+        "node.id {id} is in use by {host}. Give the newer of the two brokers another node.id and empty log directories. If it has served \
+         clients, first copy the records of its partitions with one replica"
+    )]
     DuplicateNodeId {
         id: BrokerId,
         /// Host of the process that uses the id.

@@ -143,6 +143,15 @@ async fn health_warns_of_a_drain_of_leaderships_until_it_is_undone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn drain_in_the_settings_of_the_start_is_reported_and_not_called_undone() {
+    let Some(brokers) = Brokers::start(&["ketcd.draining=true"]).await else { return };
+    until_it_shows(&brokers, 1, "cluster health", &["drained of leaderships"]).await;
+
+    let said = ask(&brokers, 1, "cluster drain 3 --undo");
+    assert!(said.contains("broker 3 was started with ketcd.draining=true"), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn health_names_the_commands_for_a_drained_broker() {
     let Some(mut brokers) = Brokers::start(&[]).await else { return };
     brokers.create_topic(1, "t", &[&[3, 1]], &[]).await;

@@ -137,7 +137,7 @@ enumeration! {
         EtcdCorrupt => "etcd_corrupt",
         /// This broker's session in etcd has ended: other brokers may take over its partitions.
         ///
-        /// Repair: The broker registers again by itself. If it refuses the metadata, [restore or accept it](disaster-recovery.md#etcd-was-restored-from-a-snapshot).
+        /// Repair: The broker registers again, or says why not. If it refuses the metadata, [restore or accept it](disaster-recovery.md#etcd-was-restored-from-a-snapshot).
         Fenced => "fenced",
         /// Replicas have newer leader epochs than etcd, which was restored from a backup.
         ///
@@ -182,7 +182,7 @@ enumeration! {
         LostRecords => "lost_records",
         /// Logs are missing, and the number of their records is unknown.
         ///
-        /// Repair: Produce the records again from their source, if there were any.
+        /// Repair: Check `log.dirs`, and that [no other broker has this id](failures.md#two-brokers-have-one-id). Then produce the missing records again.
         LostLogs => "lost_logs",
         /// This broker was asked to stop, and waits until its partitions can do without it.
         ///

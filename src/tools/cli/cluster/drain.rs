@@ -7,6 +7,8 @@ use crate::admin::topic::deleted::{deleted, logs_to_undelete};
 use crate::broker::admin::leaving::{DRAINING, LEAVING};
 use crate::cli::prelude::*;
 use crate::client::admin::configs::Resource;
+use crate::config::ConfigSource;
+use crate::config::value::is_true;
 
 /// Default of `--wait`.
 const WAIT: Duration = Duration::from_secs(120);
@@ -75,6 +77,7 @@ pub async fn run(args: DrainArgs) -> Outcome {
     let mut drained = drain_status(cluster.all_topics().await?, broker, replicas);
     let mut ended = Ok(());
     if args.undo {
+        check_not_drained_by_file(&mut cluster, broker).await?;
         drained = Drained { draining: false, waiting: 0, ..drained };
     } else {
         let mut progress = Progress::default();
@@ -108,6 +111,20 @@ pub async fn run(args: DrainArgs) -> Outcome {
     }
     args.common.output.print(&drained, |_| Screen::line(sentence(&drained, replicas)))?;
     ended
+}
+
+/// Without the dynamic settings, those that the broker has started with apply again.
+async fn check_not_drained_by_file(cluster: &mut Cluster, broker: i32) -> Outcome {
+    // A stopped broker cannot be asked, and its health will tell.
+    let settings = cluster.describe_configs(&Resource::Broker(broker)).await.unwrap_or_default();
+    for setting in settings {
+        let is_drain = [DRAINING, LEAVING].contains(&setting.key.as_str());
+        if is_drain && setting.source == ConfigSource::Start && setting.value.is_some_and(is_true) {
+            return Err(Error::failure(format!("broker {broker} was started with {}=true", setting.key))
+                .help("remove that from its file or environment, and restart it"));
+        }
+    }
+    Ok(())
 }
 
 fn not_drained(drained: &Drained, replicas: bool) -> Error {

@@ -65,7 +65,7 @@ fn refused_state(session: &SessionState, restore_options: &str) -> Problem {
     Message {
         fact: "this broker refuses the metadata in etcd",
         consequence: "fetch and produce with acks=all go on, unless other brokers take over. Changes and failovers wait",
-        repair: &format!("{why}. Give the command these options: {restore_options}"),
+        repair: &format!("{why}. Give the command these options: `{restore_options}`"),
     }
     .of(kind, 1)
 }
@@ -80,7 +80,8 @@ fn unreachable(session: &SessionState, outage: Duration) -> Problem {
                        to replicated partitions fail, unless etcd.outage.acks1=serve. Changes and failovers wait until etcd is back";
     }
 
-    let repair = "check etcd and this broker's link to it: `etcdctl endpoint status --cluster`";
+    let repair = "check etcd and this broker's link to it: `etcdctl endpoint status --cluster`. If etcd refuses the login or a \
+                  permission, correct etcd.password or the role of etcd.user";
     Message { fact: &fact, consequence, repair }.of(ProblemKind::EtcdUnreachable, 1)
 }
 
@@ -276,7 +277,7 @@ mod tests {
             let problem = of_session(&session, &EtcdDatabase::default(), options).unwrap();
             assert_eq!(problem.kind, kind);
             assert!(
-                problem.text.ends_with("--prefix /ketcd/prod.") && !problem.text.contains("unreachable"),
+                problem.text.ends_with("`--prefix /ketcd/prod`.") && !problem.text.contains("unreachable"),
                 "{}",
                 problem.text
             );

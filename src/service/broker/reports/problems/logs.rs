@@ -118,7 +118,8 @@ fn lost_logs(led: &[Arc<Partition>]) -> Option<Problem> {
     let problem = Message {
         fact: &format!("this broker has found no log for {partitions}, and no other replica has one"),
         consequence: "any records that were there are lost",
-        repair: "produce them again from their source, if you can",
+        repair: "check that log.dirs is right, and that no other broker has this node.id. Then produce the records again from their \
+                 source, except those that a tiered topic still has",
     }
     .of(ProblemKind::LostLogs, gone.len());
     Some(problem)
