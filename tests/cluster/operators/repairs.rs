@@ -6,6 +6,7 @@ use harness::Wait;
 use serde_json::Value;
 
 use super::Operator;
+use super::changes::COMPACTED;
 use super::records::BROKEN;
 
 fn names_in(list: &Value) -> BTreeSet<String> {
@@ -14,8 +15,9 @@ fn names_in(list: &Value) -> BTreeSet<String> {
 
 /// Whether a stray has records that a leader lacked. A log that was compacted beyond the leader's end is kept whole, as an ordinary stray.
 fn is_set_aside(stray: &Value, topics: &Value) -> bool {
-    let is_in_use = topics.as_array().unwrap().iter().any(|topic| topic["id"] == stray["topic_id"]);
-    !stray["set_aside_ms"].is_null() || (stray["topic"] == "compacted" && !is_in_use)
+    let topic = topics.as_array().unwrap().iter().find(|topic| topic["name"] == stray["topic"]);
+    let is_copy = topic.is_some_and(|topic| topic["id"] != stray["topic_id"]);
+    !stray["set_aside_ms"].is_null() || (stray["topic"] == COMPACTED && is_copy)
 }
 
 impl Operator {
