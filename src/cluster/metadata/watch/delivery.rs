@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep};
 use super::RETRY;
 use super::error::WatchError;
 use crate::metadata::context::EtcdContext;
+use crate::metadata::etcd::call_error::CallError;
 use crate::metadata::etcd::client::Connection;
 use crate::metadata::image::apply::{Change, KeyEvent};
 use crate::metadata::keys::Key;
@@ -55,8 +56,9 @@ pub(super) async fn ask_revision(
     }
 }
 
-/// Fails if `events` delete keys while etcd responds to no request. An etcd that receives no packets expires all leases, and still sends
-/// those deletions. No broker could win an election, so this one keeps its roles as in any outage. The next watch delivers the events again.
+/// Fails if `events` delete keys while etcd serves no request. An etcd that receives no packets, or refuses the brokers' user, expires all
+/// leases and still sends those deletions. No broker could win an election, so this one keeps its roles as in any outage. The next watch
+/// delivers the events again.
 pub(super) async fn check_both_directions(
     context: &EtcdContext,
     events: &[KeyEvent],
@@ -68,6 +70,7 @@ pub(super) async fn check_both_directions(
 
     match context.connector.read(context.keys.bytes(&Key::Cluster)).await {
         Err(error) if error.is_unresponsive() => Err(error.into()),
+        Err(refusal @ CallError::Operator(_)) => Err(refusal.into()),
         _ => Ok(()),
     }
 }
