@@ -178,7 +178,7 @@ enumeration! {
         NotCompacted => "not_compacted",
         /// No replica has some committed records any more.
         ///
-        /// Repair: Produce the records again from their source, if you can.
+        /// Repair: Check `log.dirs`, and that [no other broker has this id](failures.md#two-brokers-have-one-id). Then produce the records again from their source.
         LostRecords => "lost_records",
         /// Logs are missing, and the number of their records is unknown.
         ///

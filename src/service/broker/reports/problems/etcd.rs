@@ -81,7 +81,7 @@ fn unreachable(session: &SessionState, outage: Duration) -> Problem {
     }
 
     let repair = "check etcd and this broker's link to it: `etcdctl endpoint status --cluster`. If etcd refuses the login or a \
-                  permission, correct etcd.password or the role of etcd.user";
+                  permission, correct etcd.password or the role of etcd.user. Do that for all brokers at the same time";
     Message { fact: &fact, consequence, repair }.of(ProblemKind::EtcdUnreachable, 1)
 }
 
@@ -93,12 +93,14 @@ fn fenced(session: &SessionState, database: &EtcdDatabase) -> Problem {
     } else {
         "it registers again by itself"
     };
-    Message {
-        fact: "this broker's session in etcd has ended",
-        consequence: "other brokers may take over its partitions",
-        repair,
-    }
-    .of(ProblemKind::Fenced, 1)
+    let consequence = if database.is_full {
+        "its partitions get no new leader. Writes with acks=all stop where it is an in-sync replica"
+    } else {
+        "other brokers may take over its partitions"
+    };
+
+    Message { fact: "this broker's session in etcd has ended", consequence, repair }
+        .of(ProblemKind::Fenced, 1)
 }
 
 fn full_database(database: &EtcdDatabase) -> Option<Problem> {
@@ -291,6 +293,14 @@ mod tests {
 
         let problem = of_session(&session, &EtcdDatabase::default(), String::new).unwrap();
         assert!(problem.text.contains("node.id 1 is in use by other"), "{}", problem.text);
+    }
+
+    #[test]
+    fn full_etcd_promises_no_failover() {
+        let database = EtcdDatabase { is_full: true, ..EtcdDatabase::default() };
+
+        let problem = of_session(&session(None, true), &database, String::new).unwrap();
+        assert!(problem.text.contains("get no new leader"), "{}", problem.text);
     }
 
     #[test]

@@ -8,6 +8,9 @@ use crate::log::{DamagedLog, Stray};
 use crate::replication::{OfflineReason, Partition, Role, Stage};
 use crate::types::words::{self, count_with_first};
 
+/// Records that seem lost may be on another disk.
+const LOOK_FOR_LOGS: &str = "check that log.dirs is right, and that no other broker has this node.id";
+
 impl Reports {
     pub(super) fn of_logs(&self) -> Vec<Problem> {
         let mut problems = Vec::new();
@@ -105,7 +108,7 @@ fn lost_records(led: &[Arc<Partition>]) -> Option<Problem> {
     let message = Message {
         fact: &format!("committed records of {} are lost", count_with_first(lost.len(), "partition", first)),
         consequence: "consumers skip these offsets",
-        repair: "produce the records again from their source, if you can",
+        repair: &format!("{LOOK_FOR_LOGS}. Then produce the records again from their source, if you can"),
     };
     let records = lost.iter().map(|(_, missing)| missing.to.get().abs_diff(missing.from.get())).sum();
     Some(Problem { kind: ProblemKind::LostRecords, count: records, text: message.to_string() })
@@ -118,8 +121,7 @@ fn lost_logs(led: &[Arc<Partition>]) -> Option<Problem> {
     let problem = Message {
         fact: &format!("this broker has found no log for {partitions}, and no other replica has one"),
         consequence: "any records that were there are lost",
-        repair: "check that log.dirs is right, and that no other broker has this node.id. Then produce the records again from their \
-                 source, except those that a tiered topic still has",
+        repair: &format!("{LOOK_FOR_LOGS}. Then produce the records again from their source, except those that a tiered topic still has"),
     }
     .of(ProblemKind::LostLogs, gone.len());
     Some(problem)

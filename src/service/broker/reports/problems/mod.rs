@@ -62,7 +62,7 @@ impl Reports {
             consequence: "the other brokers have its share of the load",
             repair: &format!(
                 "after the maintenance, run `ketcd cluster drain {id} --undo` and `ketcd cluster elect`. If the broker's file has \
-                 ketcd.draining, first remove that and restart it"
+                 ketcd.draining or ketcd.leaving, first remove that and restart it"
             ),
         }
         .of(ProblemKind::LeadershipsDrained, 1);
