@@ -27,7 +27,7 @@ const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// Most idle partitions in one batch.
 const IDLE_BATCH: usize = 1_024;
-/// Pause after a full batch while a broker stops.
+/// Pause after a full batch: see [`Checks::should_slow_down`].
 const IDLE_PAUSE: Duration = Duration::from_secs(1);
 
 /// Runs until `stop`.
@@ -82,8 +82,7 @@ impl Checks {
         drop(self.check(busy));
     }
 
-    /// One batch at a time, and none during elections: after the loss of a broker, partitions without a leader need etcd first. So do those
-    /// that a stopping broker hands over.
+    /// One batch at a time, and none during elections: after the loss of a broker, partitions without a leader need etcd first.
     async fn of_idle(&self) {
         loop {
             let partitions = self.replicas.isr_checks.idle.next(IDLE_BATCH).await;
@@ -94,10 +93,16 @@ impl Checks {
                 continue;
             };
             drop(batch.await);
-            if is_full && self.replicas.cx.image().brokers.values().any(|live| live.stopping) {
+            if is_full && self.should_slow_down() {
                 tokio::time::sleep(IDLE_PAUSE).await;
             }
         }
+    }
+
+    /// The partitions that a stopping broker hands over need etcd first. During an outage of etcd, batches fail immediately and would fill a core.
+    fn should_slow_down(&self) -> bool {
+        let cx = &self.replicas.cx;
+        cx.image().brokers.values().any(|live| live.stopping) || !cx.metadata.session().reachable
     }
 
     /// All share one timer. With one for each failure, a partition that asks for checks during an outage of etcd would retry ever more often.
