@@ -132,6 +132,7 @@ impl Leader {
             is_restored: false,
         };
         let has_manifest = fence.claim(&shared.store).await?;
+        fence.keep_unlisted_if_outdated(expected);
 
         let start = at(self.log.borrow().start);
         if has_manifest && expected.has_expired_gap(fence.wanted(), start) {
@@ -151,7 +152,6 @@ impl Leader {
             checked => checked?,
         }
 
-        fence.keep_unlisted_if_outdated(expected);
         self.commit(fence).await
     }
 

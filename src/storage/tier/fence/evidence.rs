@@ -81,7 +81,7 @@ impl Fence {
     }
 
     /// A leader continues an outdated manifest if its log begins within it. But that log may be shorter than the newest manifest, whose remote
-    /// segments are then the last copy.
+    /// segments are then the last copy. A trim can move the end of the manifest, so this comes first.
     pub fn keep_unlisted_if_outdated(&mut self, expected: Expected) {
         if self.wanted.end < expected.copied_end {
             self.keep_unlisted_remote_segments();

@@ -140,6 +140,7 @@ impl Rounds<'_> {
     async fn claim(&mut self, fence: &mut Fence) -> TierResult {
         let leader = self.leader;
         let has_manifest = fence.claim(&leader.storage.store).await?;
+        fence.keep_unlisted_if_outdated(leader.expected());
         leader.log.ready().await.map_err(ReadError::from)?;
 
         let start = leader.log.log_start_offset();
@@ -149,7 +150,6 @@ impl Rounds<'_> {
 
         let planner = self.planner(fence.wanted()).await?;
         fence.check_claim(&leader.storage.store, has_manifest, leader.expected(), planner).await?;
-        fence.keep_unlisted_if_outdated(leader.expected());
         leader.commit(fence).await
     }
 
