@@ -241,7 +241,19 @@ impl Operator {
     pub(super) fn copies(&self) -> Option<String> {
         let directories = self.cluster.ids().into_iter().map(|id| self.cluster.data_of(id));
         let with_copy = directories.filter(|directory| directory.join("ketcd-metadata").exists());
-        with_copy.map(|directory| directory.display().to_string()).reduce(|all, one| format!("{all} {one}"))
+        let copies: Vec<_> = with_copy.map(|directory| directory.display().to_string()).collect();
+        if copies.is_empty() {
+            return None;
+        }
+
+        // A wrong clock can make an outdated copy look like the last one. The error then names the one to take.
+        let mut arguments = vec!["meta", "restore"];
+        arguments.extend(copies.iter().map(String::as_str));
+        let said = harness::program::run(&arguments).stderr;
+        if said.contains("if a clock was wrong") {
+            return said.lines().find_map(|line| line.strip_prefix("  --> ")).map(str::to_owned);
+        }
+        Some(copies.join(" "))
     }
 
     pub(super) fn refusals(&self) -> usize {

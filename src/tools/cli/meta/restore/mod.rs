@@ -23,6 +23,7 @@ use crate::metadata::{MetadataError, has_refused_rollback};
 use crate::sys::Volume;
 use crate::sys::files::read;
 use crate::tier::Store;
+use crate::types::Millis;
 
 /// Backups of several brokers count as simultaneous if their times differ by at most this much.
 const SAME_TIME_MS: i64 = 600_000;
@@ -193,6 +194,8 @@ struct Rank {
     /// The copy of a broker that has followed a rollback lacks changes, however high its revision is.
     has_refused_rollback: bool,
     revision: i64,
+    /// One state may have been saved at very different times: the cluster was idle, or a clock was wrong.
+    taken_ms: Millis,
 }
 
 fn rank(backup: &Backup, path: &Path) -> Rank {
@@ -202,6 +205,7 @@ fn rank(backup: &Backup, path: &Path) -> Rank {
         generation: position.generation,
         has_refused_rollback: is_copy && path.parent().is_some_and(has_refused_rollback),
         revision: position.revision,
+        taken_ms: backup.taken_ms,
     }
 }
 
@@ -233,7 +237,46 @@ fn newest(from: &[PathBuf]) -> Outcome<(Backup, PathBuf)> {
     if last_taken_ms.saturating_sub(backup.taken_ms) > SAME_TIME_MS {
         return Err(Error::failure("the backup with the highest revision is not the last one: etcd went back to an older state in between")
             .at(path.display())
-            .help("name only backups from after that, or only from before"));
+            .help("name only backups from after that, or only from before")
+            .help("if a clock was wrong instead, name only this backup"));
     }
     Ok((backup, path))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::keys::ClusterValue;
+
+    const MUCH_LATER_MS: Millis = 2 * SAME_TIME_MS;
+
+    fn write_backup(directory: &Path, revision: i64, taken_ms: Millis) -> PathBuf {
+        let path = directory.join(format!("{revision}-{taken_ms}"));
+        let backup = Backup::new(ClusterValue::new("cluster".to_owned(), 0), revision, taken_ms);
+        std::fs::write(&path, backup.encode()).unwrap();
+        path
+    }
+
+    #[test]
+    fn backups_of_one_revision_are_accepted_in_any_order_whatever_their_times() {
+        let directory = support::directory();
+        let early = write_backup(directory.path(), 59, 0);
+        let late = write_backup(directory.path(), 59, MUCH_LATER_MS);
+
+        for files in [[early.clone(), late.clone()], [late.clone(), early]] {
+            let (_, chosen) = newest(&files).unwrap();
+            assert_eq!(chosen, late);
+        }
+    }
+
+    #[test]
+    fn later_backup_with_a_lower_revision_needs_a_decision() {
+        let directory = support::directory();
+        let highest = write_backup(directory.path(), 59, 0);
+        let last = write_backup(directory.path(), 58, MUCH_LATER_MS);
+
+        let error = newest(&[last, highest.clone()]).err().unwrap();
+        assert_eq!(error.place, Some(highest.display().to_string()));
+        assert!(error.remedies.iter().any(|remedy| remedy.contains("clock was wrong")), "{error:?}");
+    }
 }
