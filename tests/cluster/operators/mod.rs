@@ -8,6 +8,7 @@ mod accident_cases;
 mod accidents;
 mod cases;
 mod changes;
+mod expiry_cases;
 mod records;
 mod repairs;
 mod restores;

@@ -14,6 +14,7 @@ fn names_in(list: &Value) -> BTreeSet<String> {
 }
 
 /// Whether a stray has records that a leader lacked. A log that was compacted beyond the leader's end is kept whole, as an ordinary stray.
+/// The ordinary strays of other topics do not count: they would excuse a loss that health has not reported.
 fn is_set_aside(stray: &Value, topics: &Value) -> bool {
     let topic = topics.as_array().unwrap().iter().find(|topic| topic["name"] == stray["topic"]);
     let is_copy = topic.is_some_and(|topic| topic["id"] != stray["topic_id"]);
@@ -56,11 +57,15 @@ impl Operator {
                 self.adopt_or_delete_strays();
             } else if let Some(topic) = self.given_up_topic_without_log(&said) {
                 self.run(&format!("topic delete {topic} --now --yes"));
+            } else if let Some(trim) = self.trim_of_expired_gap(&said) {
+                // Health may still show a gap that was just given up.
+                let ended = self.attempt(&format!("{trim} --yes"));
+                println!("$ ketcd {trim}\n{}{}", ended.stdout, ended.stderr);
             } else if let Some(broker) =
                 self.cluster.ids().into_iter().find(|id| said.contains(&format!("drain {id} --undo")))
             {
                 self.run(&format!("cluster drain {broker} --undo"));
-            } else if health.code == 0 && self.has_all_topics() {
+            } else if health.code == 0 && self.has_all_topics() && self.serves_tiered_topics() {
                 return;
             }
             wait.again(said).await;
@@ -75,6 +80,19 @@ impl Operator {
         let in_use = names_in(&self.attempt("topic list -o json").json());
         let topic = in_use.into_iter().find(|name| partitions.contains(&format!("{name}-")))?;
         if self.records.topics().contains_key(&topic) { None } else { Some(topic) }
+    }
+
+    /// Restored metadata may not know that records have expired before they were copied. Only the operator can then tell that gap from
+    /// a lost manifest. The next check fails if the command gives up any other record.
+    fn trim_of_expired_gap(&self, health: &str) -> Option<String> {
+        let (_, repair) = health.split_once("they expired in an outage")?;
+        let (_, command) = repair.split_once("`ketcd topic trim ")?;
+        let (arguments, _) = command.split_once('`')?;
+        let (name, _) = arguments.split_once(' ')?;
+
+        // A topic that the operator has deleted comes back with a restore.
+        let was_restored = self.records.topics().get(name).is_none_or(|topic| topic.was_restored);
+        was_restored.then(|| format!("topic trim {arguments}"))
     }
 
     pub(super) fn has_held_values(&self) -> bool {
@@ -97,7 +115,7 @@ impl Operator {
     }
 
     /// Makes topics of the records that were set aside, notes their values, and deletes them.
-    pub(super) async fn read_set_aside(&mut self) {
+    async fn read_set_aside(&mut self) {
         let Some((strays, listed)) = self.strays_and_topics() else { return };
         let set_aside = strays.as_array().unwrap().iter().filter(|log| is_set_aside(log, &listed));
         for id in set_aside.map(|log| log["topic_id"].as_str().unwrap()).collect::<BTreeSet<_>>() {
@@ -118,6 +136,7 @@ impl Operator {
         values.lines().map(str::to_owned).collect()
     }
 
+    /// `None` if a command has failed. The repair then asks health again.
     fn strays_and_topics(&self) -> Option<(Value, Value)> {
         let strays = self.attempt("topic strays -o json");
         let listed = self.attempt("topic list -o json");
@@ -151,6 +170,13 @@ impl Operator {
             let ended = self.attempt(&line);
             println!("$ ketcd {line}\n{}{}", ended.stdout, ended.stderr);
         }
+    }
+
+    /// Health reports a leader that waits for the bucket only when that has lasted for a while.
+    fn serves_tiered_topics(&self) -> bool {
+        let mut names = self.records.names(false);
+        names.retain(|name| self.records.topics()[name].is_tiered);
+        names.iter().all(|name| self.attempt(&format!("topic describe {name}")).code == 0)
     }
 
     /// Whether all topics with records exist. The others may have vanished.

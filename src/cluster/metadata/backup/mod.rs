@@ -157,6 +157,10 @@ impl Backup {
             }
         }
 
+        if is_newer && !image.is_restored_from_bucket() {
+            self.keep_expired_ends(&image, present);
+        }
+
         if is_newer {
             // A bucket knows the generations of its tiers better than an etcd that may have gone back.
             let is_tier = |key: &Key| matches!(key, Key::Config(ConfigEntity::Tier(_)));
@@ -173,6 +177,24 @@ impl Backup {
                 if stays(&key) {
                     self.put(&key, ConfigValue { entries: entries.as_ref().clone() });
                 }
+            }
+        }
+    }
+
+    /// No restore brings back records that have expired during an outage of the store. A leader that does not know of them would take the gap
+    /// for a lost manifest (rule R7). `image` is that of this backup.
+    fn keep_expired_ends(&mut self, image: &ClusterImage, present: &ClusterImage) {
+        for (topic, index, state) in image.partitions() {
+            let Some(mut offsets) = state.tier_offsets else { continue };
+            let Some(newer) = present.partition(topic.id, index) else { continue };
+
+            let expired_end = newer.tier_offsets_in(offsets.generation).expired_end;
+            if expired_end > offsets.expired_end
+                && let Some(mut record) = image.partition_record(topic.id, index)
+            {
+                offsets.expired_end = expired_end;
+                record.value.tier_offsets = Some(offsets);
+                self.put_record(&Key::Partition(topic.id, index), &record);
             }
         }
     }
