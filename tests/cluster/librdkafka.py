@@ -224,6 +224,11 @@ def everything(bootstrap, topic, partitions, first, per_second, rack):
             return
 
 
+def is_failed_offset_fetch(error):
+    """If the coordinator moves right after an assignment, librdkafka does not ask again and reads nothing (its issue 5586)."""
+    return error is not None and "Failed to fetch committed offsets" in error.str()
+
+
 def member(bootstrap, topic, group, name):
     client = f"{group}/{name}"
     note_client(client)
@@ -240,7 +245,8 @@ def member(bootstrap, topic, group, name):
 
     consumer.subscribe([topic], on_assign=assigned)
     while True:
-        ends = polled(client, consumer.consume(500, 0.1))
+        messages = consumer.consume(500, 0.1)
+        ends = polled(client, messages)
         if ends:
             offsets = [TopicPartition(topic, partition, end) for partition, end in ends.items()]
             try:
@@ -252,6 +258,9 @@ def member(bootstrap, topic, group, name):
                     note(client, "commit", state="unknown", partition=partition.partition, offset=partition.offset)
                 if error.args[0].fatal():
                     note(client, "error", why=f"commit: {error}")
+        if any(is_failed_offset_fetch(message.error()) for message in messages):
+            consumer.unsubscribe()
+            consumer.subscribe([topic], on_assign=assigned)
         sys.stdout.flush()
         try:
             command = commands.get_nowait()
