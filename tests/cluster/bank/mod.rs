@@ -26,7 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use harness::load::agent::{Agent, Family};
-use harness::load::history::History;
+use harness::load::history::{History, Op};
 use harness::load::leaders::Leaders;
 use harness::load::tiers;
 use harness::{Cluster, TIMEOUT, Wait, skip};
@@ -178,8 +178,17 @@ impl Bank {
     async fn reread(&mut self, ends: &BTreeMap<i32, i64>) {
         let agent = self.agents.iter_mut().find(|agent| matches!(agent.family, Family::Librdkafka)).unwrap();
         agent.tell(&format!("reread {}", serde_json::to_string(ends).unwrap()));
-        let done = agent.done("reread", TIMEOUT * 3).await;
-        assert!(done, "the bucket is not read: {:?}{}", self.history.errors(), self.history.keep());
+
+        // The amount grows with the length of the run, so only a reader that stands still fails.
+        let is_read = |op: &Op| matches!(op, Op::Transfers { .. } | Op::Receipts { .. });
+        loop {
+            let before = self.history.count(is_read);
+            if agent.done("reread", TIMEOUT).await {
+                return;
+            }
+            let goes_on = self.history.count(is_read) > before;
+            assert!(goes_on, "the bucket is not read: {:?}{}", self.history.errors(), self.history.keep());
+        }
     }
 
     /// Sends a command to both programs and waits until they have done it.

@@ -222,6 +222,13 @@ async fn run(mut options: Options, planned: FaultCounts) {
         println!("the last reader gets at least {evicted} records from the bucket");
     }
     drop(health);
+
+    // The checks take minutes, in which these producers would only add records to check.
+    cluster.heal();
+    load.progress(&load.window("after the last fault")).await;
+    load.senders_stop().await;
+    load.clients_stop().await;
+
     if let Some(bank) = bank {
         bank.finish(&mut cluster).await;
     }

@@ -189,6 +189,11 @@ impl History {
         self.lock().entries.iter().any(|entry| wanted(&entry.op))
     }
 
+    /// How many lines so far are as wanted.
+    pub fn count(&self, wanted: impl Fn(&Op) -> bool) -> usize {
+        self.lock().entries.iter().filter(|entry| wanted(&entry.op)).count()
+    }
+
     /// Errors that a user of a client would see.
     pub fn errors(&self) -> Vec<String> {
         let written = self.lock();

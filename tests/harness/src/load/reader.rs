@@ -53,21 +53,28 @@ impl Reader {
         }
     }
 
-    /// Reads until `end` is reached; `end` is negative until it is known. `false` if that takes longer than [`TIMEOUT`] after `end` is known.
+    /// Reads until `end` is reached; `end` is negative until it is known. `false` if it then gets no record for [`TIMEOUT`].
     pub async fn run(mut self, end: Arc<AtomicI64>) -> bool {
         let mut asked = Instant::now();
-        let mut known_since = None;
+        let mut waits_since = None;
         loop {
             let end = end.load(Ordering::Relaxed);
             if end >= 0 {
                 if self.next >= end {
                     return true;
                 }
-                if known_since.get_or_insert_with(Instant::now).elapsed() > TIMEOUT {
+                if waits_since.get_or_insert_with(Instant::now).elapsed() > TIMEOUT {
                     return false;
                 }
             }
-            if let Err(again) = self.poll().await {
+
+            let before = self.next;
+            let polled = self.poll().await;
+            if self.next > before {
+                waits_since = None;
+            }
+
+            if let Err(again) = polled {
                 self.peer = None;
                 if !again {
                     return false;
