@@ -164,9 +164,14 @@ impl Tiered {
     /// Waits until the newest backup of the metadata has this field.
     pub fn until_backup_has(&self, field: &str) {
         eventually_blocking(&format!("the backup of the metadata has the field {field}"), || {
-            let newest = self.bucket.list("backup").into_iter().rfind(|name| name.contains("/metadata/"));
+            let newest = self.backups("/metadata/").pop();
             newest.is_some_and(|name| String::from_utf8_lossy(&self.bucket.get(&name)).contains(field))
         });
+    }
+
+    /// The names of the backups that contain `kind`, the newest last.
+    pub fn backups(&self, kind: &str) -> Vec<String> {
+        self.bucket.list("backup").into_iter().filter(|name| name.contains(kind)).collect()
     }
 
     /// Waits until `cluster health` has this problem, and returns its text.

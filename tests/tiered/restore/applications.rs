@@ -131,7 +131,7 @@ fn share_group_goes_on_at_its_start_offset() {
         eventually("the backup has the start offset", async || {
             let has_it =
                 |name: &String| String::from_utf8_lossy(&tiered.bucket.get(name)).contains(r#""offset":2"#);
-            super::backups(tiered, "/offsets/").iter().any(has_it)
+            tiered.backups("/offsets/").iter().any(has_it)
         })
         .await;
         until_announced(tiered, &["t-0: offsets 0 to 5", "group g: 1 offset"]);

@@ -3,7 +3,7 @@
 use harness::bucket::{Action, Kind};
 use harness::eventually_blocking;
 
-use super::{OFTEN, backups, commit, until_announced};
+use super::{OFTEN, commit, until_announced};
 use crate::tiered::fixture::{pause_for_rounds, run};
 
 #[test]
@@ -11,9 +11,9 @@ fn refused_deletions_neither_repeat_backups_nor_hold_back_offsets() {
     run(1, &[OFTEN], async |tiered| {
         tiered.bucket.treat(Action::Answer(403, "AccessDenied"), |call| call.kind == Kind::Delete);
         let partition = tiered.create_evicted(&[1]).await;
-        while let count @ ..=6 = backups(tiered, "/metadata/").len() {
+        while let count @ ..=6 = tiered.backups("/metadata/").len() {
             partition.configure(&[("flush.ms", &format!("1{count}000"))]).await;
-            eventually_blocking("the change has a backup", || backups(tiered, "/metadata/").len() > count);
+            eventually_blocking("the change has a backup", || tiered.backups("/metadata/").len() > count);
         }
 
         for group in ["a", "b", "c"] {
@@ -22,14 +22,14 @@ fn refused_deletions_neither_repeat_backups_nor_hold_back_offsets() {
         until_announced(tiered, &["group a", "group b", "group c"]);
         assert!(tiered.until_problem("remote_backup_failing").contains("Allow the brokers to delete"));
         eventually_blocking("an idle cluster writes no backup", || {
-            let before = backups(tiered, "/");
+            let before = tiered.backups("/");
             (0..3).for_each(|_| pause_for_rounds());
-            backups(tiered, "/") == before
+            tiered.backups("/") == before
         });
 
         tiered.bucket.heal();
         tiered.until_healthy();
-        assert_eq!(backups(tiered, "/metadata/").len(), 5);
+        assert_eq!(tiered.backups("/metadata/").len(), 5);
     });
 }
 
@@ -40,7 +40,7 @@ fn idle_cluster_renews_its_backups() {
         commit(tiered, "readers", "t", 1).await;
         for _ in 0..3 {
             until_announced(tiered, &["group readers"]);
-            backups(tiered, "/").iter().for_each(|name| tiered.bucket.delete(name));
+            tiered.backups("/").iter().for_each(|name| tiered.bucket.delete(name));
         }
     });
 }

@@ -125,10 +125,6 @@ async fn committed(brokers: &[String], group: &str) -> Option<(i64, i32)> {
     Some((partition.committed_offset, partition.committed_leader_epoch))
 }
 
-fn backups(tiered: &Tiered, kind: &str) -> Vec<String> {
-    tiered.bucket.list("backup").into_iter().filter(|name| name.contains(kind)).collect()
-}
-
 /// Waits until ten rounds pass without a call to the store.
 fn until_idle(tiered: &Tiered) {
     eventually_blocking("an idle cluster makes no calls", || {
@@ -296,7 +292,7 @@ fn rehearsal_changes_no_object_of_the_running_cluster() {
             &["a rehearsal cannot"],
         );
         let file = broker.data().join("original.backup");
-        std::fs::write(&file, tiered.bucket.get(&backups(tiered, "/metadata/").pop().unwrap())).unwrap();
+        std::fs::write(&file, tiered.bucket.get(&tiered.backups("/metadata/").pop().unwrap())).unwrap();
         restore_from(tiered, file.to_str().unwrap(), "--cluster other --replace --yes").ok();
         eventually_blocking("the topic is deleted", || {
             broker.run(&["topic", "delete", "t", "--now", "--yes"]).code == 0
@@ -415,17 +411,17 @@ fn damaged_backups_are_named_and_earlier_ones_restore() {
     run(1, &[OFTEN], async |tiered| {
         let partition = tiered.create_evicted(&[1]).await;
         for offset in 0..7 {
-            let before = backups(tiered, "/offsets/").pop();
+            let before = tiered.backups("/offsets/").pop();
             commit(tiered, "readers", "t", offset).await;
-            eventually_blocking("the offset has a backup", || backups(tiered, "/offsets/").pop() > before);
+            eventually_blocking("the offset has a backup", || tiered.backups("/offsets/").pop() > before);
         }
-        eventually_blocking("the oldest backups are deleted", || backups(tiered, "/offsets/").len() == 5);
+        eventually_blocking("the oldest backups are deleted", || tiered.backups("/offsets/").len() == 5);
         until_announced(tiered, &["group readers"]);
         tiered.command("user add alice").ok();
         until_announced(tiered, &["1 user"]);
         lose_everything(tiered).await;
-        let mut metadata = backups(tiered, "/metadata/");
-        let offsets = backups(tiered, "/offsets/").pop().unwrap();
+        let mut metadata = tiered.backups("/metadata/");
+        let offsets = tiered.backups("/offsets/").pop().unwrap();
         let newest = metadata.pop().unwrap();
         let earlier = format!("--backup {}", metadata.pop().unwrap());
         let manifest = tiered.manifests().pop().unwrap();
