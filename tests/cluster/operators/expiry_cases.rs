@@ -31,7 +31,7 @@ fn until_health_names_a_gap(operator: &Operator) {
     });
 }
 
-/// Records of a tiered topic expire uncopied while the store is away, and a backup from before that is restored. Returns the topic.
+/// Backs up the metadata, lets retention delete records during an outage of the remote store, and restores that backup. Returns the topic.
 async fn restore_to_before_an_expiry(operator: &mut Operator, way: fn(PathBuf) -> RestoreMethod) -> String {
     let topic = operator.create_topic(1, 1, false).await;
     operator.enable_tiering(&topic).await;
