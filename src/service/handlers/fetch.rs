@@ -268,7 +268,8 @@ impl<'a> ResponseBuilder<'a> {
                 // A partition of the response is large, so it is filled in at its place.
                 let first = topic.partitions.len();
                 topic.partitions.resize_with(first + of_topic.len(), FetchedPartition::default);
-                for (partition, one) in topic.partitions.iter_mut().skip(first).zip(of_topic) {
+                let (_, added) = topic.partitions.split_at_mut(first);
+                for (partition, one) in added.iter_mut().zip(of_topic) {
                     self.fill(partition, one);
                 }
             }

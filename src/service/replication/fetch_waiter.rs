@@ -17,6 +17,8 @@ use crate::types::TopicId;
 
 /// The number of changes for which a [`FetchWaiter`] keeps its memory.
 const KEPT_CHANGES: usize = 48;
+/// The number of fetches for which a partition keeps its memory.
+const KEPT_REGISTRATIONS: usize = 4;
 
 /// The topic of a partition in a fetch: by id since v13, by name before.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -177,6 +179,7 @@ struct Registration {
 impl FetchWaiters {
     /// Adds changes of this partition to `watch`, under the name `partition`, until the watch is dropped. Cost: linear in the number of
     /// fetches that watch the partition.
+    #[inline]
     pub fn add(&self, watch: &Arc<FetchWaiter>, partition: &PartitionKey) {
         let mut watches = self.0.lock();
         if watches.iter().any(|other| Weak::as_ptr(&other.watch) == Arc::as_ptr(watch)) {
@@ -184,8 +187,8 @@ impl FetchWaiters {
         }
 
         watches.retain(|other| other.watch.strong_count() > 0);
-        if watches.is_empty() {
-            watches.shrink_to(4);
+        if watches.is_empty() && watches.capacity() > KEPT_REGISTRATIONS {
+            watches.shrink_to(KEPT_REGISTRATIONS);
         }
         watches.push(Registration { watch: Arc::downgrade(watch), partition: partition.clone() });
     }

@@ -34,6 +34,7 @@ impl Topic {
     }
 
     /// The partition `index`, if this broker holds it.
+    #[inline]
     pub fn partition(&self, index: i32) -> Option<&Arc<Partition>> {
         self.partitions.get(usize::try_from(index).ok()?)?.as_ref()
     }

@@ -80,6 +80,7 @@ pub struct FetchParams<'a> {
 
 impl FetchParams<'_> {
     /// How many bytes end the wait.
+    #[inline]
     fn min_bytes(&self) -> usize {
         self.min_bytes.min(self.max_bytes)
     }
@@ -238,6 +239,14 @@ impl Fetch<'_> {
         self.params.follower.is_some() && fetched.iter().filter(|one| one.is_new()).count() > UNANSWERED_MAX
     }
 
+    /// Only followers are throttled by partition, so the partitions of a consumer are not searched.
+    fn shortest_throttle(&self, fetched: &[Fetched]) -> Option<Duration> {
+        match self.params.follower {
+            Some(_) => fetched.iter().filter_map(Fetched::throttled_for).min(),
+            None => None,
+        }
+    }
+
     /// Waits until another read may complete the fetch.
     async fn wait(
         &mut self,
@@ -250,7 +259,7 @@ impl Fetch<'_> {
         let missing = if self.params.read_committed { 1 } else { self.params.min_bytes() - total_bytes };
         watch.wake_after(i64::try_from(missing).unwrap_or(i64::MAX));
 
-        let throttled_for = fetched.iter().filter_map(Fetched::throttled_for).min();
+        let throttled_for = self.shortest_throttle(fetched);
         let throttle_ends = async {
             match throttled_for {
                 Some(time) => tokio::time::sleep(time).await,

@@ -1,7 +1,8 @@
 //! Reads the partitions of a fetch once, in the order of the request.
 //!
 //! A client without a session names all its partitions each time. So what they have in common is looked up once, and a partition without
-//! new records gets only the checks of its role and its offsets.
+//! new records gets only the checks of its role and its offsets. What runs for each partition is `#[inline]`: the release build does not
+//! inline across codegen units, and any change of the crate can move a function to another unit.
 
 use std::ops::Range;
 use std::slice::IterMut;

@@ -320,6 +320,7 @@ impl Partition {
 
     /// Adds this partition to the changes of `watch`, under the name `key`, after every change that concerns it: new records, a new high
     /// watermark, and a change of the role or the image.
+    #[inline]
     pub fn watch(&self, watch: &Arc<FetchWaiter>, key: &PartitionKey) {
         self.watches.add(watch, key);
     }
