@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ketcd_base::{debug, warn};
-use tokio::task::JoinHandle;
+use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -27,7 +27,7 @@ const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// Most idle partitions in one batch.
 const IDLE_BATCH: usize = 1_024;
-/// Pause after a full batch: see [`Checks::should_slow_down`].
+/// Pause after a full batch that has failed, or while a broker stops.
 const IDLE_PAUSE: Duration = Duration::from_secs(1);
 
 /// Runs until `stop`.
@@ -92,17 +92,18 @@ impl Checks {
                 tokio::task::yield_now().await;
                 continue;
             };
-            drop(batch.await);
-            if is_full && self.should_slow_down() {
+
+            // Batches that etcd cannot take fail immediately, and would fill a core.
+            let has_failed = batch.await.is_ok_and(|written| written == 0);
+            if is_full && (has_failed || self.is_a_broker_stopping()) {
                 tokio::time::sleep(IDLE_PAUSE).await;
             }
         }
     }
 
-    /// The partitions that a stopping broker hands over need etcd first. During an outage of etcd, batches fail immediately and would fill a core.
-    fn should_slow_down(&self) -> bool {
-        let cx = &self.replicas.cx;
-        cx.image().brokers.values().any(|live| live.stopping) || !cx.metadata.session().reachable
+    /// The partitions that a stopping broker hands over need etcd first.
+    fn is_a_broker_stopping(&self) -> bool {
+        self.replicas.cx.image().brokers.values().any(|live| live.stopping)
     }
 
     /// All share one timer. With one for each failure, a partition that asks for checks during an outage of etcd would retry ever more often.
@@ -119,7 +120,7 @@ impl Checks {
     }
 
     /// Returns the task that sends the changes of ISRs, if there are any.
-    fn check(&self, partitions: Vec<Arc<Partition>>) -> Option<JoinHandle<()>> {
+    fn check(&self, partitions: Vec<Arc<Partition>>) -> Option<task::Output<usize>> {
         let Self { replicas, again, failed, batches } = self;
         let offline_changes = offline::take_changes(&replicas.cx, &partitions);
         if !offline_changes.is_empty() {
@@ -139,7 +140,8 @@ impl Checks {
         if taken.is_empty() {
             return None;
         }
-        Some(task::spawn_tracked(batches, send(Arc::clone(&replicas.cx), taken, Arc::clone(failed))))
+        let batch = send(Arc::clone(&replicas.cx), taken, Arc::clone(failed));
+        Some(task::run_on(&Handle::current(), batches.track_future(batch)))
     }
 }
 
@@ -170,7 +172,8 @@ fn take_changes(cx: &BrokerContext, partitions: &[Arc<Partition>]) -> Vec<SentCh
     partitions.iter().filter_map(take).collect()
 }
 
-async fn send(cx: Arc<BrokerContext>, taken: Vec<SentChange>, failed: Arc<PartitionSet>) {
+/// Returns how many changes were written.
+async fn send(cx: Arc<BrokerContext>, taken: Vec<SentChange>, failed: Arc<PartitionSet>) -> usize {
     let image = cx.image();
     let moves: Vec<_> = taken.iter().map(|sent| moves(&image, &sent.change)).collect();
     let changes = taken.iter().map(|sent| sent.change.clone()).collect();
@@ -181,12 +184,14 @@ async fn send(cx: Arc<BrokerContext>, taken: Vec<SentChange>, failed: Arc<Partit
     let outcomes = cx.metadata.change_partitions(changes).await;
     report_hand_overs(&taken, &outcomes);
 
+    let mut written = 0;
     for ((sent, outcome), (left, joined)) in taken.into_iter().zip(&outcomes).zip(moves) {
         let SentChange { partition, epoch, change } = sent;
         if let Some(epoch) = epoch {
             partition.isr_outcome(epoch, change.read, outcome);
         }
         if matches!(outcome, PartitionOutcome::Written(_)) {
+            written += 1;
             events::ISR_SHRINKS.add(left.into());
             events::ISR_EXPANDS.add(joined.into());
         } else {
@@ -195,6 +200,7 @@ async fn send(cx: Arc<BrokerContext>, taken: Vec<SentChange>, failed: Arc<Partit
             failed.add(&partition);
         }
     }
+    written
 }
 
 fn is_hand_over(sent: &SentChange) -> bool {
