@@ -157,33 +157,43 @@ impl Backup {
             }
         }
 
-        if is_newer && !image.is_restored_from_bucket() {
-            self.keep_expired_ends(&image, present);
-        }
-
         if is_newer {
-            // A bucket knows the generations of its tiers better than an etcd that may have gone back.
-            let is_tier = |key: &Key| matches!(key, Key::Config(ConfigEntity::Tier(_)));
-            let stays =
-                |key: &Key| key.is_never_rolled_back() && !(is_tier(key) && image.is_restored_from_bucket());
-            // With earlier owners, `--prune` would delete what was released since. And elections would wait for a broker that has left.
-            let has_left = |id| {
-                !present.knows(id) && present.partitions().all(|(.., state)| !state.replicas.contains(&id))
-            };
-            self.retain(|key| !stays(key) && !matches!(key, Key::BrokerMeta(id) if has_left(*id)));
+            self.keep_expired_ends(&image, present);
+            self.keep_keys_that_never_roll_back(&image, present);
+            self.remove_brokers_that_have_left(present);
+        }
+    }
 
-            for (entity, entries) in &present.configs {
-                let key = Key::Config(entity.clone());
-                if stays(&key) {
-                    self.put(&key, ConfigValue { entries: entries.as_ref().clone() });
-                }
+    /// With earlier owners, for example, `--prune` would delete what was released since. `image` is that of this backup.
+    fn keep_keys_that_never_roll_back(&mut self, image: &ClusterImage, present: &ClusterImage) {
+        // A bucket knows the generations of its tiers better than an etcd that may have gone back.
+        let is_tier = |key: &Key| matches!(key, Key::Config(ConfigEntity::Tier(_)));
+        let stays =
+            |key: &Key| key.is_never_rolled_back() && !(is_tier(key) && image.is_restored_from_bucket());
+        self.retain(|key| !stays(key));
+
+        for (entity, entries) in &present.configs {
+            let key = Key::Config(entity.clone());
+            if stays(&key) {
+                self.put(&key, ConfigValue { entries: entries.as_ref().clone() });
             }
         }
+    }
+
+    /// Elections would wait for them.
+    fn remove_brokers_that_have_left(&mut self, present: &ClusterImage) {
+        let has_left =
+            |id| !present.knows(id) && present.partitions().all(|(.., state)| !state.replicas.contains(&id));
+        self.retain(|key| !matches!(key, Key::BrokerMeta(id) if has_left(*id)));
     }
 
     /// No restore brings back records that have expired during an outage of the store. A leader that does not know of them would take the gap
     /// for a lost manifest (rule R7). `image` is that of this backup.
     fn keep_expired_ends(&mut self, image: &ClusterImage, present: &ClusterImage) {
+        if image.is_restored_from_bucket() {
+            return;
+        }
+
         for (topic, index, state) in image.partitions() {
             let Some(mut offsets) = state.tier_offsets else { continue };
             let Some(newer) = present.partition(topic.id, index) else { continue };

@@ -59,10 +59,7 @@ pub(super) async fn ask_revision(
 /// Fails if `events` delete keys while etcd serves no request. An etcd that receives no packets, or refuses the brokers' user, expires all
 /// leases and still sends those deletions. No broker could win an election, so this one keeps its roles as in any outage. The next watch
 /// delivers the events again.
-pub(super) async fn check_both_directions(
-    context: &EtcdContext,
-    events: &[KeyEvent],
-) -> Result<(), WatchError> {
+pub(super) async fn confirm_deletions(context: &EtcdContext, events: &[KeyEvent]) -> Result<(), WatchError> {
     let has_deletions = events.iter().any(|event| event.change == Change::Delete);
     if !has_deletions || context.session.check_reachable().is_ok() {
         return Ok(());

@@ -306,7 +306,7 @@ impl ImageWatcher {
                 biased;
                 batch = responses.next() => match batch {
                     Ok(Batch { events, progress }) => {
-                        if let Err(why) = delivery::check_both_directions(&context, &events).await {
+                        if let Err(why) = delivery::confirm_deletions(&context, &events).await {
                             return End::Stream(why);
                         }
                         let last = events.last().map_or(0, |last| last.mod_revision);
