@@ -21,7 +21,13 @@ import threading
 import time
 
 import confluent_kafka
-from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka import (
+    Consumer,
+    KafkaError,
+    KafkaException,
+    Producer,
+    TopicPartition,
+)
 
 # Errors after which librdkafka reads a partition no further.
 STOPPING = (KafkaError.OFFSET_OUT_OF_RANGE, KafkaError._AUTO_OFFSET_RESET, KafkaError._LOG_TRUNCATION)
@@ -224,9 +230,9 @@ def everything(bootstrap, topic, partitions, first, per_second, rack):
             return
 
 
-def is_failed_offset_fetch(error):
+def is_offset_fetch_at_old_coordinator(error):
     """If the coordinator moves right after an assignment, librdkafka does not ask again and reads nothing (its issue 5586)."""
-    return error is not None and "Failed to fetch committed offsets" in error.str()
+    return error is not None and error.code() == KafkaError.NOT_COORDINATOR and "Failed to fetch committed offsets" in error.str()
 
 
 def member(bootstrap, topic, group, name):
@@ -258,7 +264,7 @@ def member(bootstrap, topic, group, name):
                     note(client, "commit", state="unknown", partition=partition.partition, offset=partition.offset)
                 if error.args[0].fatal():
                     note(client, "error", why=f"commit: {error}")
-        if any(is_failed_offset_fetch(message.error()) for message in messages):
+        if any(is_offset_fetch_at_old_coordinator(message.error()) for message in messages):
             consumer.unsubscribe()
             consumer.subscribe([topic], on_assign=assigned)
         sys.stdout.flush()

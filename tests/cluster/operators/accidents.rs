@@ -146,6 +146,7 @@ impl Operator {
             return;
         };
         let is_wrong_at_start = self.random.chance(50);
+        self.has_had_wrong_clock = true;
         println!("the clock of broker {broker} is {days} days ahead; at its start: {is_wrong_at_start}");
 
         self.kill(&[broker]).await;

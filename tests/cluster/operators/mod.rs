@@ -44,6 +44,7 @@ struct Operator {
     producer_ids: BTreeSet<i64>,
     /// The values of the records that brokers have set aside.
     set_aside: BTreeSet<String>,
+    has_had_wrong_clock: bool,
     /// No name is used twice.
     names: u32,
 }
@@ -116,6 +117,7 @@ impl Operator {
             revoked: BTreeSet::new(),
             producer_ids: BTreeSet::new(),
             set_aside: BTreeSet::new(),
+            has_had_wrong_clock: false,
             names: 0,
         })
     }

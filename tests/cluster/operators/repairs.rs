@@ -91,8 +91,8 @@ impl Operator {
         let (name, _) = arguments.split_once(' ')?;
 
         // A topic that the operator has deleted comes back with a restore.
-        let was_restored = self.records.topics().get(name).is_none_or(|topic| topic.was_restored);
-        was_restored.then(|| format!("topic trim {arguments}"))
+        let is_explained = self.records.topics().get(name).is_none_or(|topic| topic.may_have_unknown_expiry);
+        if is_explained { Some(format!("topic trim {arguments}")) } else { None }
     }
 
     pub(super) fn has_held_values(&self) -> bool {

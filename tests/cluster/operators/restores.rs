@@ -122,7 +122,11 @@ impl Operator {
         new_disk.into_iter().for_each(|id| self.empty_disk(id));
         // The operator has given these up. One that comes back may have any setting of its past.
         self.records.topics().retain(|_, topic| !topic.is_deleted);
-        self.records.topics().values_mut().for_each(|topic| topic.was_restored = true);
+        for topic in self.records.topics().values_mut() {
+            topic.was_restored = true;
+            topic.may_have_unknown_expiry |= !matches!(way, RestoreMethod::Replace(_));
+        }
+
         let mut refusals = self.refusals();
         let is_snapshot = matches!(way, RestoreMethod::Snapshot { .. } | RestoreMethod::Volume { .. });
         match way {
@@ -250,7 +254,7 @@ impl Operator {
         let mut arguments = vec!["meta", "restore"];
         arguments.extend(copies.iter().map(String::as_str));
         let said = harness::program::run(&arguments).stderr;
-        if said.contains("if a clock was wrong") {
+        if self.has_had_wrong_clock && said.contains("if a clock was wrong") {
             return said.lines().find_map(|line| line.strip_prefix("  --> ")).map(str::to_owned);
         }
         Some(copies.join(" "))
@@ -278,8 +282,10 @@ impl Operator {
     pub(super) fn confirm(&mut self, line: &str) {
         let said = self.run(&format!("{line} --yes"));
         for (name, topic) in self.records.topics().iter_mut() {
-            topic.may_have_lost_tiering |=
-                said.contains(&format!("topic {name}: {ENABLE} the default instead"));
+            if said.contains(&format!("topic {name}: {ENABLE} the default instead")) {
+                topic.may_have_lost_tiering = true;
+                topic.may_have_unknown_expiry = true;
+            }
             if said.contains(&format!("topic {name}: retention.ms {SHORT_MS} instead")) {
                 topic.is_short = true;
                 topic.give_up();
