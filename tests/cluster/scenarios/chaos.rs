@@ -224,10 +224,7 @@ async fn run(mut options: Options, planned: FaultCounts) {
     drop(health);
 
     // The checks take minutes, in which these producers would only add records to check.
-    cluster.heal();
-    load.progress(&load.window("after the last fault")).await;
-    load.senders_stop().await;
-    load.clients_stop().await;
+    load.stop_producers_after_recovery(&mut cluster).await;
 
     if let Some(bank) = bank {
         bank.finish(&mut cluster).await;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use harness::client::share_member::{REJECT, ShareMember, configure, from_earliest};
 use harness::client::{self, View, batch, produce_request};
-use harness::cluster::Options;
+use harness::cluster::{DEFAULT_SESSION_TTL, Options};
 use harness::disk::{Disk, MemoryDisk};
 use harness::{Cluster, directory, eventually, program, scenario, skip};
 use ketcd::client::messages::create_topics_request::CreatableReplicaAssignment;
@@ -16,10 +16,13 @@ use super::cluster;
 use crate::cluster::share_consumers;
 
 const KAFKA_STORAGE_ERROR: i16 = 56;
-/// Long enough that no session ends on a busy machine: the test shows that broker 1 keeps the leaderships of its other directory.
-const HANG_LIMIT: Duration = Duration::from_secs(9);
 /// A write to a frozen disk gets no answer.
 const WRITE_LIMIT: Duration = Duration::from_secs(2);
+
+/// A disk counts as frozen after the TTL of a session. No session may end meanwhile, or its broker would lose all its leaderships.
+async fn cluster_for_frozen_disks(settings: Vec<String>) -> Option<Cluster> {
+    cluster(Options { session_ttl: DEFAULT_SESSION_TTL, settings, ..Options::default() }).await
+}
 
 /// Creates a topic of one partition, and writes to it.
 async fn create(cluster: &Cluster, topic: &str, replicas: &[i32], configs: &[(&str, &str)]) {
@@ -82,11 +85,7 @@ fn frozen_disk_loses_its_replicas_until_it_thaws_and_the_other_directory_goes_on
         let frozen_path = folder.path().join("1/a");
         let Ok(disk) = Disk::mount(&frozen_path, "256M").inspect_err(|why| skip(why)) else { return };
         let settings = vec![format!("log.dirs={root}/{{id}}/a,{root}/{{id}}/b"), "data.threads=1".to_owned()];
-        let Some(mut cluster) =
-            cluster(Options { session_ttl: HANG_LIMIT, settings, ..Options::default() }).await
-        else {
-            return;
-        };
+        let Some(mut cluster) = cluster_for_frozen_disks(settings).await else { return };
         // New logs go to the two directories in turn.
         for (topic, replicas) in [("led", &[1, 2, 3][..]), ("followed", &[2, 1, 3]), ("only", &[1])] {
             create(&cluster, &format!("{topic}-a"), replicas, &[]).await;
@@ -132,11 +131,7 @@ fn dead_letter_for_a_frozen_disk_does_not_keep_the_broker_from_handing_over() {
         let Ok(disk) = Disk::mount(&frozen_path, "128M").inspect_err(|why| skip(why)) else { return };
         let settings =
             vec![format!("log.dirs={root}/{{id}}/a,{root}/{{id}}/b"), share_consumers::SETTING.to_owned()];
-        let Some(mut cluster) =
-            cluster(Options { session_ttl: HANG_LIMIT, settings, ..Options::default() }).await
-        else {
-            return;
-        };
+        let Some(mut cluster) = cluster_for_frozen_disks(settings).await else { return };
         let address = cluster.brokers[&1].bootstrap();
 
         // Only the dead letters are on that disk, so nothing else delays the first one.
@@ -173,11 +168,7 @@ fn nothing_moves_while_all_disks_are_frozen_and_those_that_thaw_take_over() {
         let disks: Result<Vec<_>, _> = disks.into_iter().collect();
         let Ok(disks) = disks.inspect_err(|why| skip(why)) else { return };
         let settings = vec![format!("log.dirs={}/{{id}}/logs", folder.path().display())];
-        let Some(mut cluster) =
-            cluster(Options { session_ttl: HANG_LIMIT, settings, ..Options::default() }).await
-        else {
-            return;
-        };
+        let Some(mut cluster) = cluster_for_frozen_disks(settings).await else { return };
         create(&cluster, "t", &[1, 2, 3], &[]).await;
         let mut frozen: Vec<_> = disks.iter().map(Disk::freeze).collect();
         write(&cluster, "t", "blocks").await;

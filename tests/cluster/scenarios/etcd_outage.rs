@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use etcd_client::{Client, ConnectOptions, GetOptions};
-use harness::cluster::{Options, PREFIX, SESSION_TTL};
+use harness::cluster::{DEFAULT_SESSION_TTL, Options, PREFIX, SESSION_TTL};
 use harness::load::faults::{self, InjectedFaults, Loss};
 use harness::load::{Load, TOPIC, Workload};
 use harness::{eventually, scenario};
@@ -14,8 +14,6 @@ use super::cluster;
 const OUTAGE: Duration = Duration::from_secs(2 * SESSION_TTL.as_secs() + 1);
 /// A lease that outlasts a busy machine. The test waits for its renewal, after a third of this time.
 const RENEWED_SESSION_TTL: Duration = Duration::from_secs(30);
-/// A lease that ends during the test, but not merely because the machine is busy.
-const DEFAULT_SESSION_TTL: Duration = Duration::from_secs(9);
 
 #[test]
 fn etcd_leader_change_moves_no_partition_leader() {

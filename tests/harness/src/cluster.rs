@@ -15,6 +15,8 @@ use crate::{Broker, Java, TIMEOUT, directory, eventually, name_servers};
 
 /// The TTL of a broker's session in tests of its expiry. On a busy machine, the session of any broker may then end.
 pub const SESSION_TTL: Duration = Duration::from_secs(4);
+/// The default of `etcd.session.ttl`, and of Kafka's `broker.session.timeout.ms`. It can end during a test, but outlasts a busy machine.
+pub const DEFAULT_SESSION_TTL: Duration = Duration::from_secs(9);
 /// `replica.lag.time.max.ms` in tests of followers that lag. On a busy machine, any follower may then leave an ISR.
 pub const REPLICA_LAG: Duration = Duration::from_secs(4);
 const LONG_REPLICA_LAG: Duration = Duration::from_secs(600);

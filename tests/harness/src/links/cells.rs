@@ -4,12 +4,11 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::Cluster;
+use crate::cluster::DEFAULT_SESSION_TTL;
 
 pub(super) const BROKERS: [u8; 3] = [1, 2, 3];
 /// The host of etcd, or of Kafka's controller.
 pub const ETCD: u8 = Cluster::etcd_host(0);
-/// The default of `etcd.session.ttl`, and of Kafka's `broker.session.timeout.ms`.
-pub(super) const LEASE: Duration = Duration::from_secs(9);
 /// The longest time without an acknowledgement that a broken link should cause.
 pub(super) const AIM: Duration = Duration::from_secs(3);
 
@@ -122,9 +121,9 @@ impl Cell {
     /// Only after this time does a client's progress show that it has survived the fault.
     pub(super) fn shortest_fault(self) -> Duration {
         match self.fault {
-            Fault::Flapping => 5 * LEASE,
-            _ if self.is_harmless() => 2 * LEASE,
-            _ => LEASE + AIM,
+            Fault::Flapping => 5 * DEFAULT_SESSION_TTL,
+            _ if self.is_harmless() => 2 * DEFAULT_SESSION_TTL,
+            _ => DEFAULT_SESSION_TTL + AIM,
         }
     }
 
@@ -133,10 +132,10 @@ impl Cell {
         match self.fault {
             // A leader that reaches nobody is replaced only when its lease ends.
             Fault::Cut | Fault::Outbound | Fault::Inbound if matches!(self.place, Place::Host(1..=3)) => {
-                Some(LEASE + AIM)
+                Some(DEFAULT_SESSION_TTL + AIM)
             }
             Fault::Cut | Fault::Outbound | Fault::Inbound | Fault::Silent | Fault::Distant => Some(AIM),
-            Fault::Mtu | Fault::Proxy => Some(LEASE + AIM),
+            Fault::Mtu | Fault::Proxy => Some(DEFAULT_SESSION_TTL + AIM),
             Fault::Flapping | Fault::Slow | Fault::Full | Fault::Busy => None,
         }
     }

@@ -19,7 +19,6 @@ use std::{fmt, fs, io};
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 
-use self::cells::LEASE;
 pub use self::cells::{Cell, ETCD, Fault, Place};
 use self::checks::Checks;
 use self::clients::{Flow, Progress};
@@ -93,7 +92,7 @@ async fn start_cluster(network: Network, cell: Cell, options: &Options) -> Resul
     let cluster = cluster::Options {
         network: Some(network),
         proxies: if cell.fault == Fault::Proxy { cell.place.both_directions() } else { Vec::new() },
-        session_ttl: LEASE,
+        session_ttl: cluster::DEFAULT_SESSION_TTL,
         replica_lag: DEFAULT_REPLICA_LAG,
         settings,
         program: options.program.as_ref().map(|program| program.display().to_string()),

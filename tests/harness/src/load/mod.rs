@@ -280,16 +280,22 @@ impl Load {
         }
     }
 
-    /// Ends the load after the last fault: waits until all replicas are in sync, reads every partition to its end and checks the history.
-    pub async fn finish(mut self, cluster: &mut impl Target) -> Report {
+    /// Ends all faults, and stops the producers when they make progress and all replicas are in sync under their load.
+    pub async fn stop_producers_after_recovery(&mut self, cluster: &mut impl Target) {
         cluster.heal();
         if !self.stop.load(Ordering::Relaxed) {
             self.progress(&self.window("after the last fault")).await;
         }
         client::until_in_sync(&cluster.answering(), TOPIC).await;
-        let is_tiered = tiers::is_enabled(&self.work.configs);
+
         self.senders_stop().await;
         self.clients_stop().await;
+    }
+
+    /// Ends the load after the last fault: waits until all replicas are in sync, reads every partition to its end and checks the history.
+    pub async fn finish(mut self, cluster: &mut impl Target) -> Report {
+        self.stop_producers_after_recovery(cluster).await;
+
         let agents = std::mem::take(&mut self.agents);
         let ends = self.leaders.ends().await;
         for (partition, end, _) in &self.readers {
@@ -312,6 +318,7 @@ impl Load {
                 self.fail(format!("{partition} cannot be read back"));
             }
         }
+
         self.note_view(cluster).await;
         let entries = self.history.entries();
         let report =
@@ -320,7 +327,9 @@ impl Load {
         if !report.violations.is_empty() {
             panic!("{report}{}", self.history.keep());
         }
+
         cluster.assert_all_well();
+        let is_tiered = tiers::is_enabled(&self.work.configs);
         replicas::assert_identical(cluster, TOPIC, self.work.partitions, is_tiered).await;
         cluster.assert_etcd_is_tidy().await;
         report

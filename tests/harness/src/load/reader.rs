@@ -15,6 +15,9 @@ use super::leaders::Leaders;
 use crate::TIMEOUT;
 use crate::client::{code, fetch_partition, fetch_request, named};
 
+/// The time of a reader grows with the length of the run, but one that only crawls fails.
+const RECORDS_PER_TIMEOUT: i64 = 10_000;
+
 /// The last version that identifies topics by name.
 const FETCH_VERSION: i16 = 12;
 const LIST_OFFSETS_VERSION: i16 = 7;
@@ -53,10 +56,12 @@ impl Reader {
         }
     }
 
-    /// Reads until `end` is reached; `end` is negative until it is known. `false` if it then gets no record for [`TIMEOUT`].
+    /// Reads until `end` is reached; `end` is negative until it is known. `false` if it then needs more than [`TIMEOUT`] for
+    /// [`RECORDS_PER_TIMEOUT`] records.
     pub async fn run(mut self, end: Arc<AtomicI64>) -> bool {
         let mut asked = Instant::now();
         let mut waits_since = None;
+        let mut waits_for = self.next + RECORDS_PER_TIMEOUT;
         loop {
             let end = end.load(Ordering::Relaxed);
             if end >= 0 {
@@ -68,10 +73,10 @@ impl Reader {
                 }
             }
 
-            let before = self.next;
             let polled = self.poll().await;
-            if self.next > before {
+            if self.next >= waits_for {
                 waits_since = None;
+                waits_for = self.next + RECORDS_PER_TIMEOUT;
             }
 
             if let Err(again) = polled {
