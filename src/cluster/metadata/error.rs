@@ -110,8 +110,8 @@ pub enum MetadataError {
     NotController,
     /// Another process is registered under this node id.
     #[error(
-        "node.id {id} is in use by {host}. Give the newer of the two brokers another node.id and empty log directories. If it has served \
-         clients, first copy the records of its partitions with one replica"
+        "node.id {id} is in use by {host}. Give the newer of the two brokers another node.id and new log directories. Keep its present \
+         ones: if it has served clients, they have records that no other broker has"
     )]
     DuplicateNodeId {
         id: BrokerId,

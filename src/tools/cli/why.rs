@@ -242,6 +242,24 @@ TIME                      CHANGED BY  CHANGE
     }
 
     #[test]
+    fn restore_is_the_last_change_of_a_partition_that_waits_for_logs() {
+        let (mut image, topic) = world();
+        image.restored_revision = 80;
+        let state = PartitionImage { leader: None, ..PartitionImage::clone(&topic.partitions[0]) };
+
+        let why = report(&image, &topic, 0, &state, &[]).why;
+        assert!(why.starts_with("etcd was restored"), "{why}");
+    }
+
+    #[test]
+    fn record_that_was_written_without_a_reason_is_shown_as_created() {
+        let (image, topic) = world();
+        let state = PartitionImage { why: String::new(), ..PartitionImage::clone(&topic.partitions[0]) };
+
+        assert_eq!(report(&image, &topic, 0, &state, &[]).why, "as the topic was created");
+    }
+
+    #[test]
     fn audit_entry_is_shown_if_it_names_topic_or_partition() {
         let about = |what: &str| is_about(&audit(what), "orders", 3);
         assert!(about("deleted topic orders"));

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use crate::client::reports::{AuditEntry, PartitionReport, ReplicaReport};
 use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaData, ReplicaEntry, TopicImage};
 use crate::metadata::keys::AuditValue;
-use crate::replication::election;
+use crate::replication::{election, members};
 use crate::types::{BrokerId, LeaderEpoch, Millis};
 
 /// Maximum number of entries from the audit trail.
@@ -33,10 +33,6 @@ pub fn report(
     let partition = i32::try_from(index).unwrap_or(i32::MAX);
     let ids = |ids: &[BrokerId]| ids.iter().map(|id| id.get()).collect();
     let replicas = state.replicas.iter().map(|id| replica(image, state, *id)).collect();
-    let why = match (state.why.as_str(), state.partition_epoch.get()) {
-        ("", 0) => "as the topic was created".to_owned(),
-        (why, _) => why.to_owned(),
-    };
     let about = audit.iter().rev().filter(|entry| is_about(entry, topic.name.as_str(), partition));
     PartitionReport {
         topic: topic.name.to_string(),
@@ -46,7 +42,7 @@ pub fn report(
         led: election::leader_now(image, state).is_some(),
         leader_epoch: state.leader_epoch.get(),
         partition_epoch: state.partition_epoch.get(),
-        why,
+        why: last_change(image, topic, state).to_owned(),
         adding: ids(&state.adding),
         removing: ids(&state.removing),
         last_known_leader: state.last_known_leader.map(BrokerId::get),
@@ -56,6 +52,15 @@ pub fn report(
         unclean_epoch: state.unclean_epoch.map(LeaderEpoch::get),
         removals: Vec::new(),
     }
+}
+
+fn last_change<'s>(image: &ClusterImage, topic: &TopicImage, state: &'s PartitionImage) -> &'s str {
+    if members::waits_for_logs(image, topic, state) {
+        return "etcd was restored, and the election waits for the brokers that `ketcd cluster health` names";
+    }
+
+    // The progress of a tiered partition is written without a reason.
+    if state.why.is_empty() { "as the topic was created" } else { &state.why }
 }
 
 pub(super) fn time(at_ms: Millis) -> String {

@@ -75,6 +75,9 @@ pub async fn run(args: TrimArgs) -> Outcome {
     confirm(args.yes, &what)?;
 
     let trimmed = send(&mut cluster, &topic, &requests, &args).await?;
+    if args.unreadable.is_some() {
+        message!("The unreadable records are given up.");
+    }
     args.common
         .output
         .list(&trimmed, Table::new(&["PARTITION", "START"]), |it| json!([it.partition, it.start_offset]))

@@ -19,6 +19,7 @@ use crate::cli::prelude::*;
 use crate::embedded_etcd::{self, EmbeddedEtcd, EmbeddedOptions};
 use crate::metadata::backup::{Backup, FILE_NAME};
 use crate::metadata::copy::TargetState;
+use crate::metadata::image::ClusterImage;
 use crate::metadata::{MetadataError, has_refused_rollback};
 use crate::sys::Volume;
 use crate::sys::files::read;
@@ -84,9 +85,9 @@ struct Source {
 }
 
 impl Source {
-    fn print_next_step(&self) {
-        let more =
-            if self.backup.image().store_id().is_some() { ", and --take-over or --rehearse" } else { "" };
+    fn print_next_step(&self, present: &ClusterImage, args: &RestoreArgs) {
+        let lacks_choice = args.ownership.lacks_choice(present, &self.backup.image(), self.store.is_some());
+        let more = if lacks_choice { ", and --take-over or --rehearse" } else { "" };
         message!("Nothing was written. To write {} into an etcd, add --yes{more}.", self.place);
     }
 }
@@ -181,7 +182,7 @@ fn print_not_compared(source: Option<&Source>, args: &RestoreArgs, error: &Metad
     match source {
         Some(source) => {
             message!("It was not compared with the etcd at {}: {error}", args.etcd.endpoints());
-            source.print_next_step();
+            source.print_next_step(&ClusterImage::default(), args);
         }
         None => message!("Nothing was written. The metadata under {} cannot be read: {error}", args.place()),
     }

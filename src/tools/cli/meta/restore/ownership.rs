@@ -22,7 +22,6 @@ impl OwnershipArgs {
     pub fn check(&self, present: &ClusterImage, restored: &ClusterImage, is_bucket: bool) -> Outcome {
         let has_cluster = !present.cluster_id.is_empty();
         let is_rehearsal = (has_cluster && present.is_store_read_only()) || restored.is_store_read_only();
-        let has_to_choose = is_bucket || (!has_cluster && restored.store_id().is_some());
         if self.take_over && is_rehearsal {
             Err(Error::failure(
                 "a rehearsal cannot take the bucket over: what it has deleted would be deleted there",
@@ -31,7 +30,7 @@ impl OwnershipArgs {
         } else if (self.rehearse || is_rehearsal) && has_cluster && !present.is_store_read_only() {
             Err(Error::failure("this etcd has the original cluster, which a rehearsal must not replace")
                 .help("name another etcd, or another --cluster"))
-        } else if has_to_choose && !self.rehearse && !self.take_over {
+        } else if self.lacks_choice(present, restored, is_bucket) {
             Err(Error::invalid(
                 "the cluster uses a bucket, which only one cluster may change: nothing was written",
             )
@@ -40,6 +39,12 @@ impl OwnershipArgs {
         } else {
             Ok(())
         }
+    }
+
+    /// Whether the restore needs one of the two flags, and has none.
+    pub fn lacks_choice(&self, present: &ClusterImage, restored: &ClusterImage, is_bucket: bool) -> bool {
+        let has_to_choose = is_bucket || (present.cluster_id.is_empty() && restored.store_id().is_some());
+        has_to_choose && !self.rehearse && !self.take_over
     }
 
     /// Sets what `backup` says about the store. `in_bucket`: the store id, if the backup comes from a bucket.

@@ -6,6 +6,7 @@ use crate::metadata::MetadataError;
 use crate::metadata::backup::Backup;
 use crate::metadata::backup::difference::{self, TopicDefaults};
 use crate::metadata::copy::{self, Purpose, TargetState};
+use crate::metadata::image::ClusterImage;
 use crate::metadata::inspect::StoredCluster;
 use crate::metadata::keys::{ConfigEntity, Key};
 use crate::metadata::restore::held;
@@ -49,7 +50,10 @@ impl RestorePlan {
 
     pub fn print(&self, args: &RestoreArgs) {
         match &self.action {
-            Action::WriteBackup(source) => print_changes(&self.present, &source.backup, args),
+            Action::WriteBackup(source) => {
+                print_changes(&self.present, &source.backup, args);
+                print_waits(&source.backup.image());
+            }
             Action::ConfirmHeldValues(held) => {
                 print_list("These restored values can delete records or grant access:", held.iter())
             }
@@ -60,13 +64,14 @@ impl RestorePlan {
                 if self.present.image.store_id().is_some() {
                     message!("{BUCKET_NOT_COMPARED}");
                 }
+                print_waits(&self.present.image);
             }
         }
     }
 
     pub fn print_next_step(&self, args: &RestoreArgs) {
         match &self.action {
-            Action::WriteBackup(source) => source.print_next_step(),
+            Action::WriteBackup(source) => source.print_next_step(&self.present.image, args),
             _ => {
                 message!("Nothing was written. To go on with the metadata under {}, add --yes.", args.place())
             }
@@ -167,6 +172,14 @@ fn print_changes(present: &TargetState, backup: &Backup, args: &RestoreArgs) {
     }
     if present.was_restored() {
         message!("This etcd was itself restored, so the backup may lack more. {BROKERS_COMPARE}");
+    }
+}
+
+/// Even a restore that changes no setting can stop partitions that are served now.
+fn print_waits(restored: &ClusterImage) {
+    message!("All leaders are elected again. While a broker is offline, some partitions wait for it.");
+    if restored.store_id().is_some() {
+        message!("Tiered partitions serve no client until the store responds.");
     }
 }
 
