@@ -15,5 +15,6 @@ mod kafka;
 mod reading;
 mod replicas;
 mod restore;
+mod returning_disk;
 mod store;
 mod way_back;

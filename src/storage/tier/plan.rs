@@ -268,7 +268,7 @@ impl Progress {
 pub enum Comparison {
     /// It has the same history, up to the manifest's end.
     Continues,
-    /// It ends earlier, and the bucket has or had all of its records.
+    /// It ends earlier, and the manifest shows no other history.
     Behind,
     /// It may have records that the bucket lacks, at offsets that the bucket has used.
     Diverges,

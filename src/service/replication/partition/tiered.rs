@@ -194,7 +194,7 @@ impl Partition {
         // A single replica covers lost offsets with empty batches, which must not hide the bucket's records.
         let records_end = self.log.end_of_records().await?;
         let log_end = self.log.log_end_offset();
-        let comparison = leader.compare_log(&manifest, records_end).await?;
+        let comparison = leader.compare_with_bucket(&manifest, records_end).await?;
         let at = manifest.end;
         if comparison == Comparison::Continues && (records_end == log_end || records_end > at) {
             return Ok(());
@@ -202,7 +202,7 @@ impl Partition {
 
         let records = self.log.log_start_offset()..records_end;
         let has_other_records =
-            comparison == Comparison::Diverges || (!records.is_empty() && !leader.has_objects(records).await);
+            comparison == Comparison::Diverges || !leader.has_copies(&manifest, records).await?;
         let snapshot = tier.producer_snapshot(at).await;
         let restart = |_| {
             warn!(partition = %self.name, %records_end, %at, "the log lacks records: it continues after those in the bucket");

@@ -2,13 +2,13 @@
 //! publishes.
 
 mod by_timestamp;
+mod compare;
 mod loss;
 mod read;
 mod read_ahead;
 mod round;
 mod upload;
 
-use std::ops::Range;
 use std::sync::{Arc, Weak};
 use std::task::Poll;
 use std::time::Duration;
@@ -24,10 +24,10 @@ use super::cache::Wake;
 use super::error::{TierError, TierResult, unless_lost};
 use super::fence::{Expected, Fence, Limits};
 use super::manifest::{Manifest, RemoteSegment, Term};
-use super::plan::{self, Comparison, Progress};
+use super::plan::{self, Progress};
 use super::storage::RemoteStorage;
 use super::store::Bucket as _;
-use crate::log::{Log, ReadError, RemovalReason, Unusable};
+use crate::log::{Log, ReadError, RemovalReason};
 use crate::types::{Millis, Offset, task};
 
 /// The longest pause of a wait for the store.
@@ -244,37 +244,6 @@ impl TierLeader {
             let changed = tokio::time::timeout(PAUSE, changed);
             self.resigned.run_until_cancelled(changed).await.ok_or(TierError::ManifestUnknown)?.ok();
         }
-    }
-
-    /// Compares the log before `end` with `manifest`.
-    pub async fn compare_log(&self, manifest: &Manifest, end: Offset) -> Result<Comparison, Unusable> {
-        let last = self.log.batch_before(end.min(manifest.end)).await?;
-        let offsets = self.log.log_start_offset()..end;
-        Ok(plan::compare(manifest, offsets, last, self.expected().is_restored, |offset| {
-            self.log.epoch_of(offset)
-        }))
-    }
-
-    /// Whether the bucket has the objects with these `offsets` (rule R2). Waits for the store as long as this broker leads.
-    pub async fn has_objects(self: &Arc<Self>, offsets: Range<Offset>) -> bool {
-        let leader = Arc::clone(self);
-        let ask = async move {
-            while !leader.has_resigned() {
-                let began = leader.storage.clock.elapsed();
-                let mut fence = leader.fence.lock().await;
-                let Err(error) = fence.find_missing(&leader.storage.store).await else {
-                    return fence.missing().all(|(remote_segment, _)| {
-                        remote_segment.end <= offsets.start || offsets.end <= remote_segment.start
-                    });
-                };
-
-                drop(fence);
-                TierFailure::note(&mut leader.status.lock().failure, Some(error), began);
-                tokio::time::sleep(PAUSE).await;
-            }
-            false
-        };
-        self.storage.run(ask).await
     }
 
     /// Deletes the copied records before `before`. The next round deletes their objects.

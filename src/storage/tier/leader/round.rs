@@ -82,7 +82,7 @@ impl Rounds<'_> {
         }
 
         if self.compared.is_none() {
-            let comparison = leader.compare_log(&manifest, leader.log.log_end_offset()).await;
+            let comparison = leader.compare_with_manifest(&manifest, leader.log.log_end_offset()).await;
             self.compared = Some(comparison.map_err(ReadError::from)?);
         }
         if self.compared != Some(Comparison::Continues) {
