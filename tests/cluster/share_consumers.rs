@@ -51,8 +51,8 @@ impl ShareConsumers {
         }
     }
 
-    /// Stops the producers of the load. Checks that each group got every record, none after its acknowledgement, and that the dead-letter topic
-    /// has those that it rejected.
+    /// Stops the producers of the load. Checks that each group got every record, that no leader forgot an acknowledgement, and that the
+    /// dead-letter topic has those that it rejected.
     pub async fn finish(self, cluster: &Cluster, load: &mut Load) {
         load.senders_stop().await;
         load.clients_stop().await;
@@ -69,20 +69,23 @@ impl ShareConsumers {
         }
         let ends = load.leaders.ends().await;
         for (group, seen) in GROUPS.iter().zip(self.0.map(Worker::stop)) {
-            assert_eq!(seen.again, [], "{group} got records after their acknowledgement");
+            // The response of a leader that was paused or cut off can arrive after those of its successor. But that leader confirms nothing.
+            assert_eq!(seen.done_again, [], "a leader has forgotten acknowledgements of {group}");
             let all = ends.iter().flat_map(|(index, end)| (0..*end).map(|offset| (*index, offset)));
             assert!(seen.got.keys().copied().eq(all), "{group} got {} records of {ends:?}", seen.got.len());
             let letters = dead_letters(cluster, group);
             for (place @ (_, offset), counts) in &seen.got {
-                assert!(offset % 10 != 3 || counts.last() != Some(&1), "{group} released {place:?}");
+                let deliveries = counts.iter().max();
+                assert!(offset % 10 != 3 || deliveries != Some(&1), "{group} released {place:?}");
                 // Others have reached the limit of deliveries.
-                let is_expected = offset % 10 == 7 || counts.last() == Some(&5) && letters.contains(place);
+                let is_expected = offset % 10 == 7 || deliveries == Some(&5) && letters.contains(place);
                 assert_eq!(letters.contains(place), is_expected, "the dead letter of {place:?} of {group}");
             }
             eprintln!(
-                "{group}: {} records, {} confirmed, {} dead letters",
+                "{group}: {} records, {} confirmed, {} late deliveries, {} dead letters",
                 seen.got.len(),
                 seen.done.len(),
+                seen.again.len(),
                 letters.len()
             );
         }

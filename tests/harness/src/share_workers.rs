@@ -31,6 +31,8 @@ pub struct WorkerOutput {
     pub done: BTreeSet<PartitionOffset>,
     /// Records that it got after they were done.
     pub again: Vec<PartitionOffset>,
+    /// Those of them that a broker has confirmed again.
+    pub done_again: Vec<PartitionOffset>,
 }
 
 pub struct Worker {
@@ -95,7 +97,9 @@ impl WorkerOutput {
         };
         let place = (partition.parse().expect("a partition"), offset.parse().expect("an offset"));
         if what == "done" {
-            self.done.insert(place);
+            if !self.done.insert(place) {
+                self.done_again.push(place);
+            }
         } else {
             self.got.entry(place).or_default().push(count.parse().expect("a count"));
             self.again.extend(self.done.get(&place));

@@ -57,7 +57,7 @@ impl Reader {
     }
 
     /// Reads until `end` is reached; `end` is negative until it is known. `false` if it then needs more than [`TIMEOUT`] for
-    /// [`RECORDS_PER_TIMEOUT`] records.
+    /// `RECORDS_PER_TIMEOUT` records.
     pub async fn run(mut self, end: Arc<AtomicI64>) -> bool {
         let mut asked = Instant::now();
         let mut waits_since = None;
