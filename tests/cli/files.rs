@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use harness::program::run;
+use ketcd::protocol::records::batch::{ATTRIBUTE_CONTROL, ATTRIBUTE_TRANSACTIONAL};
 use ketcd::protocol::records::compression::Codec;
 use ketcd::protocol::records::{BatchBuilder, NewRecord};
 use tempfile::TempDir;
@@ -61,6 +62,39 @@ fn json_dump_has_one_document_per_line() {
         documents[5],
         serde_json::json!({"offset": 3, "timestamp": 1000, "key": "k", "value": "two", "headers": [["h", null]]})
     );
+}
+
+/// A batch with one record in a transaction of `producer`.
+fn in_transaction(offset: i64, producer: i64, attributes: i16, key: &[u8]) -> Vec<u8> {
+    let builder = BatchBuilder::new().base_offset(offset).producer(producer, 0, 0);
+    let mut builder = builder.attributes(ATTRIBUTE_TRANSACTIONAL | attributes);
+    builder.push(NewRecord { timestamp: 1000, key: Some(key), value: Some(&[0; 6]), headers: &[] }).unwrap();
+    builder.build().to_vec()
+}
+
+#[test]
+fn dump_of_committed_records_leaves_out_aborted_ones_and_reports_an_open_transaction() {
+    let record = |offset, producer| in_transaction(offset, producer, 0, b"k");
+    let abort = |offset, producer| in_transaction(offset, producer, ATTRIBUTE_CONTROL, &[0, 0, 0, 0]);
+    let commit = |offset, producer| in_transaction(offset, producer, ATTRIBUTE_CONTROL, &[0, 0, 0, 1]);
+    let offsets = |lines: &str| -> Vec<_> {
+        lines
+            .lines()
+            .map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap()["offset"].clone())
+            .collect()
+    };
+    let data = data();
+    let partition = data.path().join("orders-0");
+    let dump = ["log", "dump", text(&partition), "--committed", "-o", "json"];
+
+    let interleaved = [record(4, 1), record(5, 2), abort(6, 1), record(7, 1), commit(8, 1)];
+    std::fs::write(partition.join("00000000000000000004.log"), interleaved.concat()).unwrap();
+    let open = run(&dump);
+    assert_eq!(offsets(&open.stdout), [0, 1, 2, 3, 7]);
+    assert!(open.code == 1 && open.stderr.contains("offset 5 is in a transaction"), "{}", open.stderr);
+
+    std::fs::write(partition.join("00000000000000000009.log"), commit(9, 2)).unwrap();
+    assert_eq!(offsets(&run(&dump).ok()), [0, 1, 2, 3, 5, 7]);
 }
 
 #[test]

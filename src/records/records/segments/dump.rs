@@ -4,6 +4,7 @@ use std::path::Path;
 
 use super::base_offset;
 use super::index::{self, OffsetEntry, TimeEntry};
+use super::markers::Markers;
 use crate::admin::client::records::{records, timestamp, timestamp_type};
 use crate::admin::prelude::*;
 use crate::protocol::records::segment_reader::{SegmentBatch, SegmentReader};
@@ -65,6 +66,42 @@ pub fn dump(path: &Path, DumpOptions { records, json }: DumpOptions, out: &mut S
         }
         _ => segment(path, records, json, out),
     }
+}
+
+/// Prints the records of a segment that are outside of transactions, or committed. Fails at its end if it cannot tell that of a batch.
+pub fn dump_committed(path: &Path, markers: &Markers, json: bool, out: &mut Stdout) -> Outcome {
+    let mut outcome = Ok(());
+    for placed in SegmentReader::open(path)? {
+        let placed = placed.map_err(|error| Error::failure(error.to_string()))?;
+        outcome = outcome.and(print_if_committed(&placed, markers, json, out));
+    }
+    outcome
+}
+
+fn print_if_committed(placed: &SegmentBatch, markers: &Markers, json: bool, out: &mut Stdout) -> Outcome {
+    let header = &placed.header;
+    let left_out = |why: &str| {
+        Error::failure(format!(
+            "the batch at offset {} {why}: it and others like it are left out",
+            header.base_offset
+        ))
+        .help("all other committed records were printed; --records prints everything")
+    };
+    if header.verify_crc(&placed.bytes).is_err() {
+        return Err(left_out("has a wrong checksum"));
+    }
+    if header.is_control() || header.record_count == 0 {
+        return Ok(());
+    }
+
+    if header.is_transactional() {
+        let marker =
+            markers.end_of(header).ok_or_else(|| left_out("is in a transaction whose end was not found"))?;
+        if !marker.commits {
+            return Ok(());
+        }
+    }
+    print_records(placed, json, out)
 }
 
 fn print_entries<T: Serialize>(

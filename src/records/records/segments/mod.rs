@@ -2,6 +2,7 @@
 
 pub mod dump;
 pub mod index;
+pub mod markers;
 pub mod verify;
 
 use std::path::Path;

@@ -6,7 +6,8 @@ use std::path::PathBuf;
 use super::segments;
 use crate::cli::prelude::*;
 use crate::cli::terminal::output::text_line;
-use crate::records::segments::dump::{DumpOptions, dump};
+use crate::records::segments::dump::{DumpOptions, dump, dump_committed};
+use crate::records::segments::markers::Markers;
 
 /// Options of `ketcd log dump`.
 #[derive(Debug, clap::Args)]
@@ -15,6 +16,7 @@ Examples:
   ketcd log dump ketcd-data/orders-0
   ketcd log dump ketcd-data/orders-0/00000000000000000000.log --records
   ketcd log dump ketcd-data/orders-0/00000000000000000000.timeindex -o json
+  ketcd log dump old-disk/orders-0 --committed -o json | ketcd topic produce orders -p 0 -i json
 
 With -o json, each line is a JSON document with one batch, record or index entry.")]
 pub struct DumpArgs {
@@ -24,6 +26,9 @@ pub struct DumpArgs {
     /// Print every record
     #[arg(long)]
     records: bool,
+    /// Print only the records, without markers and aborted transactions
+    #[arg(long, conflicts_with = "records")]
+    committed: bool,
     #[command(flatten)]
     output: OutputArgs,
 }
@@ -33,13 +38,20 @@ pub async fn run(args: DumpArgs) -> Outcome {
     let mut out = output::stdout();
     let files = segments(&args.path, "name a partition's directory, such as ketcd-data/orders-0")?;
     let options = DumpOptions { records: args.records, json: args.output.format == Format::Json };
+    let markers = if args.committed { Some(Markers::read(&files)) } else { None };
+
     let several = files.len() > 1;
     let mut ended = Ok(());
     for file in &files {
         if several && !options.json {
             text_line(file.display(), &mut out)?;
         }
-        if let Err(error) = dump(file, options, &mut out) {
+
+        let printed = match &markers {
+            Some(markers) => dump_committed(file, markers, options.json, &mut out),
+            None => dump(file, options, &mut out),
+        };
+        if let Err(error) = printed {
             if error.kind == ErrorKind::OutputClosed {
                 return Err(error);
             }
