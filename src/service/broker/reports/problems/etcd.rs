@@ -73,11 +73,12 @@ fn refused_state(session: &SessionState, restore_options: &str) -> Problem {
 fn unreachable(session: &SessionState, outage: Duration) -> Problem {
     let why = session.why.as_deref().unwrap_or("no response");
     let mut fact = format!("etcd is unreachable for {} s ({why})", outage.as_secs());
-    let mut consequence = "produce and fetch go on. Changes and failovers wait until etcd is back";
+    let mut consequence = "produce and fetch go on while the in-sync replicas run. Changes and failovers wait until etcd is back";
     if session.fenced {
         fact += ", longer than this broker's session";
-        consequence = "brokers that reach etcd take over. If none does, fetch and produce with acks=all go on. Writes with acks=0 or 1 \
-                       to replicated partitions fail, unless etcd.outage.acks1=serve. Changes and failovers wait until etcd is back";
+        consequence = "brokers that reach etcd take over. If none does, fetch and produce with acks=all go on while the in-sync \
+                       replicas run. Writes with acks=0 or 1 to replicated partitions fail, unless etcd.outage.acks1=serve. \
+                       Changes and failovers wait until etcd is back";
     }
 
     let repair = "check etcd and this broker's link to it: `etcdctl endpoint status --cluster`. If etcd refuses the login or a \
