@@ -3,7 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use harness::client;
+use harness::cluster::PREFIX;
+use harness::{Broker, client};
 
 use super::fixture::{Tiered, run};
 use super::partition::{FIRST_UNCOPIED, Partition};
@@ -60,6 +61,31 @@ fn records_at_offsets_that_were_skipped_as_lost_become_a_stray() {
 
         restart_with_disk(tiered, &saved).await;
         partition.append(&client::batch(&["after the comparison"])).await;
+        assert_stray_has_offset_6(tiered).await;
+    });
+}
+
+#[test]
+fn running_broker_compares_its_log_after_another_has_had_its_id() {
+    run(1, &[], async |tiered| {
+        let partition = tiered.create_evicted(&[1]).await;
+        tiered.cluster.freeze(1);
+        tiered.cluster.etcd.revoke_lease_of(&format!("{PREFIX}brokers/live/1")).await;
+
+        let data = harness::directory();
+        let settings = ["node.id=1", "remote.log.manager.task.interval.ms=100"];
+        let mut other = Broker::on_etcd(data.path(), &tiered.cluster.etcd.endpoint(), &settings);
+        other.add_settings(&tiered.bucket.settings());
+        let mut other = other.started();
+        let at_other = Partition { brokers: vec![other.bootstrap()], topic: "t".to_owned(), index: 0 };
+        at_other.write(6..11).await;
+        at_other.until_local_start(10).await;
+        assert!(other.stop().success());
+
+        tiered.cluster.thaw(1);
+        partition.until_local_start(10).await;
+        partition.write(10..11).await;
+        partition.assert_has(0..11).await;
         assert_stray_has_offset_6(tiered).await;
     });
 }

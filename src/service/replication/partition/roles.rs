@@ -118,7 +118,8 @@ impl Partition {
         assigned.in_sync = partition.isr.iter().any(|entry| entry.id == me.id);
 
         let leads_alone = single && matches!(role, Role::Leader { .. });
-        if assigned.role == role && self.active.lock().is_single() == leads_alone {
+        let is_same_role = assigned.role == role && self.active.lock().is_single() == leads_alone;
+        if is_same_role && !self.must_compare_again(applied) {
             // Tiering may have been enabled.
             if matches!(role, Role::Leader { .. })
                 && let Some(leader) = self.lead_tier(applied)

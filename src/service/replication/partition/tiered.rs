@@ -166,6 +166,13 @@ impl Partition {
             || tiered::may_lack_records(&applied.image, &applied.state, applied.me.id)
     }
 
+    /// A single replica leads on when its broker registers again. But another process may have had the broker's id meanwhile, and have
+    /// written to the bucket.
+    pub(super) fn must_compare_again(&self, applied: &Applied) -> bool {
+        let Some(leader) = self.tier().and_then(|tier| tier.leader()) else { return false };
+        leader.broker_epoch() < applied.me.epoch && self.may_be_behind_bucket(applied)
+    }
+
     /// How long a request may still wait, if the role waits for the bucket. While one waits, so do the later ones of
     /// its connection, which may be for other partitions (rule R5).
     pub(super) fn bucket_wait_left(&self) -> Option<Duration> {
@@ -291,8 +298,9 @@ impl Partition {
         let manifest = || tiered::note_manifest(at, me, tier.generation(), leader.progress()?);
         match &*self.active.lock() {
             ActiveRole::Starting(Start { waits_for: Some(_), .. }) => recovery(true),
-            ActiveRole::Single => recovery(false).or_else(manifest),
-            ActiveRole::Leader(_) => manifest(),
+            // A comparison in an earlier registration proves no recovery.
+            ActiveRole::Single if leader.broker_epoch() >= me.epoch => recovery(false).or_else(manifest),
+            ActiveRole::Single | ActiveRole::Leader(_) => manifest(),
             _ => None,
         }
     }

@@ -28,7 +28,7 @@ use super::plan::{self, Progress};
 use super::storage::RemoteStorage;
 use super::store::Bucket as _;
 use crate::log::{Log, ReadError, RemovalReason};
-use crate::types::{Millis, Offset, task};
+use crate::types::{BrokerEpoch, Millis, Offset, task};
 
 /// The longest pause of a wait for the store.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -73,6 +73,7 @@ pub struct TierLeader {
     /// Cancelled when the role has begun.
     starting: CancellationToken,
     resigned: CancellationToken,
+    broker_epoch: BrokerEpoch,
     elected_at: Duration,
     /// `None` if the log was not recovered yet.
     end_at_election: Option<Offset>,
@@ -145,6 +146,7 @@ impl TierLeader {
             }),
             starting: CancellationToken::new(),
             resigned: CancellationToken::new(),
+            broker_epoch: term.broker_epoch,
             elected_at: storage.clock.elapsed(),
             end_at_election: log.is_recovered().then(|| log.log_end_offset()),
             storage,
@@ -154,6 +156,11 @@ impl TierLeader {
 
         task::spawn_on(&leader.storage.runtime, round::run(Arc::clone(&leader)));
         leader
+    }
+
+    /// The registration in which this leadership has begun.
+    pub const fn broker_epoch(&self) -> BrokerEpoch {
+        self.broker_epoch
     }
 
     pub fn age(&self) -> Duration {
