@@ -87,7 +87,7 @@ fn dump_of_committed_records_leaves_out_aborted_ones_and_reports_an_open_transac
     let partition = data.path().join("orders-0");
     let dump = ["log", "dump", text(&partition), "--committed", "-o", "json"];
 
-    let interleaved = [record(4, 1), record(5, 2), abort(6, 1), record(7, 1), commit(8, 1)];
+    let mut interleaved = [record(4, 1), record(5, 2), abort(6, 1), record(7, 1), commit(8, 1)];
     std::fs::write(partition.join("00000000000000000004.log"), interleaved.concat()).unwrap();
     let open = run(&dump);
     assert_eq!(offsets(&open.stdout), [0, 1, 2, 3, 7]);
@@ -95,6 +95,41 @@ fn dump_of_committed_records_leaves_out_aborted_ones_and_reports_an_open_transac
 
     std::fs::write(partition.join("00000000000000000009.log"), commit(9, 2)).unwrap();
     assert_eq!(offsets(&run(&dump).ok()), [0, 1, 2, 3, 5, 7]);
+
+    // The next marker of the producer does not count for a transaction whose own is damaged.
+    *interleaved[2].last_mut().unwrap() ^= 1;
+    std::fs::write(partition.join("00000000000000000004.log"), interleaved.concat()).unwrap();
+    let damaged = run(&dump);
+    assert_eq!(offsets(&damaged.stdout), [0, 1, 2, 3, 7]);
+    assert_eq!(damaged.code, 1);
+}
+
+#[test]
+fn dump_of_committed_records_refuses_files_of_other_logs() {
+    for other in ["orders-0/backup.log", "orders-1/00000000000000000000.log"] {
+        let data = data();
+        std::fs::create_dir(data.path().join("orders-1")).unwrap();
+        std::fs::write(data.path().join(other), batch(0, Codec::None)).unwrap();
+
+        let refused = run(&["log", "dump", text(data.path()), "--committed"]);
+        assert!(
+            refused.code == 2 && refused.stdout.is_empty() && refused.stderr.contains(other),
+            "{}",
+            refused.stderr
+        );
+    }
+}
+
+#[test]
+fn zeros_before_an_intact_batch_are_damage() {
+    let data = data();
+    let file = data.path().join("orders-0/00000000000000000000.log");
+    std::fs::write(&file, [batch(0, Codec::None), vec![0; 200], batch(4, Codec::None)].concat()).unwrap();
+
+    for (command, flag) in [("verify", "--records"), ("dump", "--records"), ("dump", "--committed")] {
+        let ended = run(&["log", command, text(&file), flag]);
+        assert!(ended.code == 1 && ended.stderr.contains("follow these zeros"), "{}", ended.stderr);
+    }
 }
 
 #[test]

@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
-use super::base_offset;
 use super::index::{self, OffsetEntry, TimeEntry};
 use super::markers::Markers;
+use super::{base_offset, for_each_batch};
 use crate::admin::client::records::{records, timestamp, timestamp_type};
 use crate::admin::prelude::*;
-use crate::protocol::records::segment_reader::{SegmentBatch, SegmentReader};
+use crate::protocol::records::segment_reader::SegmentBatch;
 use crate::protocol::records::walk;
 use crate::records::format::Text;
 use crate::records::output::{Stdout, json_line, text_line};
@@ -71,10 +71,10 @@ pub fn dump(path: &Path, DumpOptions { records, json }: DumpOptions, out: &mut S
 /// Prints the records of a segment that are outside of transactions, or committed. Fails at its end if it cannot tell that of a batch.
 pub fn dump_committed(path: &Path, markers: &Markers, json: bool, out: &mut Stdout) -> Outcome {
     let mut outcome = Ok(());
-    for placed in SegmentReader::open(path)? {
-        let placed = placed.map_err(|error| Error::failure(error.to_string()))?;
-        outcome = outcome.and(print_if_committed(&placed, markers, json, out));
-    }
+    for_each_batch(path, |placed| {
+        keep_first_error(&mut outcome, print_if_committed(placed, markers, json, out));
+        Ok(())
+    })?;
     outcome
 }
 
@@ -85,7 +85,7 @@ fn print_if_committed(placed: &SegmentBatch, markers: &Markers, json: bool, out:
             "the batch at offset {} {why}: it and others like it are left out",
             header.base_offset
         ))
-        .help("all other committed records were printed; --records prints everything")
+        .help("--records prints them too, and ketcd log verify lists all damage")
     };
     if header.verify_crc(&placed.bytes).is_err() {
         return Err(left_out("has a wrong checksum"));
@@ -95,8 +95,9 @@ fn print_if_committed(placed: &SegmentBatch, markers: &Markers, json: bool, out:
     }
 
     if header.is_transactional() {
-        let marker =
-            markers.end_of(header).ok_or_else(|| left_out("is in a transaction whose end was not found"))?;
+        let marker = markers
+            .end_of(header)
+            .ok_or_else(|| left_out("is in a transaction whose end is missing or may be damaged"))?;
         if !marker.commits {
             return Ok(());
         }
@@ -114,25 +115,31 @@ fn print_entries<T: Serialize>(
 }
 
 fn segment(path: &Path, with_records: bool, json: bool, out: &mut Stdout) -> Outcome {
-    let mut reader = SegmentReader::open(path)?;
     let mut outcome = Ok(());
-    for placed in reader.by_ref() {
-        let placed = placed.map_err(|error| Error::failure(error.to_string()))?;
-        let batch = describe(&placed);
+    let preallocated_bytes = for_each_batch(path, |placed| {
+        let batch = describe(placed);
         if json {
             json_line(&batch, out)?
         } else {
             text_line(sentence(&batch), out)?
         }
         if with_records {
-            // The batches after a damaged one may be the last copy of their records.
-            outcome = outcome.and(print_records(&placed, json, out));
+            keep_first_error(&mut outcome, print_records(placed, json, out));
         }
-    }
-    if reader.bytes_left() > 0 && !json {
-        text_line(words::bytes(reader.bytes_left()) + " preallocated", out)?;
+        Ok(())
+    })?;
+
+    if preallocated_bytes > 0 && !json {
+        text_line(words::bytes(preallocated_bytes) + " preallocated", out)?;
     }
     outcome
+}
+
+/// The dump goes on, because the batches after a damaged one may be the last copy of their records.
+fn keep_first_error(outcome: &mut Outcome, next: Outcome) {
+    if outcome.is_ok() {
+        *outcome = next;
+    }
 }
 
 fn describe(placed: &SegmentBatch) -> Batch {

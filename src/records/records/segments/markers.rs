@@ -1,44 +1,74 @@
 //! How the transactions in the segments of a partition have ended.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+use super::{base_offset, for_each_batch};
+use crate::admin::prelude::*;
 use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use crate::protocol::records::marker::EndMarker;
-use crate::protocol::records::segment_reader::{SegmentBatch, SegmentReader};
+use crate::protocol::records::segment_reader::SegmentBatch;
 
-/// The markers by producer id and offset.
 #[derive(Debug, Default)]
-pub struct Markers(BTreeMap<i64, BTreeMap<i64, EndMarker>>);
+pub struct Markers {
+    /// The markers of each producer id, by their offsets.
+    by_producer: BTreeMap<i64, BTreeMap<i64, EndMarker>>,
+    /// Where batches are damaged or lost. One of them may have been a marker.
+    lost: BTreeSet<i64>,
+    /// The offset after the last intact batch.
+    end: i64,
+}
 
 impl Markers {
-    /// Reads up to the first damage, which the dump then reports. A later marker could be taken for one that is lost there.
-    pub fn read(segments: &[PathBuf]) -> Self {
+    /// Fails if the files are not the segments of one partition. The dump reports their damage.
+    pub fn read(segments: &[PathBuf]) -> Outcome<Self> {
+        check_one_partition(segments)?;
+
         let mut markers = Self::default();
         for path in segments {
-            let Ok(reader) = SegmentReader::open(path) else { return markers };
-            for batch in reader {
-                match batch {
-                    Ok(batch) if batch.header.verify_crc(&batch.bytes).is_ok() => markers.add(&batch),
-                    _ => return markers,
-                }
+            let read = for_each_batch(path, |batch| {
+                markers.add(batch);
+                Ok(())
+            });
+            if read.is_err() {
+                markers.lost.insert(markers.end);
             }
         }
-        markers
+        Ok(markers)
     }
 
     fn add(&mut self, SegmentBatch { header, bytes, .. }: &SegmentBatch) {
+        let stands_for_lost_offsets = header.record_count == 0 && !header.has_producer_id();
+        if stands_for_lost_offsets || header.verify_crc(bytes).is_err() {
+            self.lost.insert(self.end);
+            return;
+        }
+
+        self.end = header.next_offset();
         if header.is_control()
             && let Some(body) = bytes.get(BATCH_HEADER_BYTES..)
             && let Some(marker) = EndMarker::read(header, body)
         {
-            self.0.entry(header.producer_id).or_default().insert(header.base_offset, marker);
+            self.by_producer.entry(header.producer_id).or_default().insert(header.base_offset, marker);
         }
     }
 
-    /// The marker that ends the transaction of this batch.
+    /// The marker that ends the transaction of this batch. `None` if it is open, or its marker may be lost.
     pub fn end_of(&self, batch: &BatchHeader) -> Option<EndMarker> {
-        let (_, marker) = self.0.get(&batch.producer_id)?.range(batch.base_offset..).next()?;
-        Some(*marker)
+        let after = batch.next_offset();
+        let (offset, marker) = self.by_producer.get(&batch.producer_id)?.range(after..).next()?;
+        if self.lost.range(after..=*offset).next().is_some() { None } else { Some(*marker) }
+    }
+}
+
+fn check_one_partition(segments: &[PathBuf]) -> Outcome {
+    let [first, _, ..] = segments else { return Ok(()) };
+    match segments.iter().find(|path| path.parent() != first.parent() || base_offset(path).is_none()) {
+        Some(other) => {
+            Err(Error::invalid("--committed reads the segments of one partition, and this is another file")
+                .at(other.display())
+                .help("name a partition's directory without other .log files"))
+        }
+        None => Ok(()),
     }
 }

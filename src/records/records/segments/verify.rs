@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::{base_offset, index};
+use super::{base_offset, index, zeros};
 use crate::admin::client::records::records;
 use crate::admin::prelude::*;
 use crate::protocol::records::batch::BatchHeader;
@@ -65,7 +65,10 @@ pub fn segment(path: &Path, order: &mut Order, options: VerifyOptions) -> Outcom
         }
     }
     if whole {
-        verdict.preallocated_bytes = reader.bytes_left();
+        match zeros::check_end(path, verdict.size_bytes) {
+            Ok(()) => verdict.preallocated_bytes = reader.bytes_left(),
+            Err(error) => verdict.problems.push(error.cause),
+        }
     }
     indexes(path, &headers, &mut verdict);
     Ok(verdict)

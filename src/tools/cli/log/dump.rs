@@ -38,7 +38,7 @@ pub async fn run(args: DumpArgs) -> Outcome {
     let mut out = output::stdout();
     let files = segments(&args.path, "name a partition's directory, such as ketcd-data/orders-0")?;
     let options = DumpOptions { records: args.records, json: args.output.format == Format::Json };
-    let markers = if args.committed { Some(Markers::read(&files)) } else { None };
+    let markers = if args.committed { Some(Markers::read(&files)?) } else { None };
 
     let several = files.len() > 1;
     let mut ended = Ok(());
