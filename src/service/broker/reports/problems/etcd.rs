@@ -64,7 +64,8 @@ fn refused_state(session: &SessionState, restore_options: &str) -> Problem {
     let kind = if session.outage.is_some() { ProblemKind::EtcdUnreachable } else { ProblemKind::Fenced };
     Message {
         fact: "this broker refuses the metadata in etcd",
-        consequence: "fetch and produce with acks=all go on, unless other brokers take over. Changes and failovers wait",
+        consequence: "fetch and produce with acks=all go on while the in-sync replicas run, unless other brokers take over. \
+                      Changes and failovers wait",
         repair: &format!("{why}. Give the command these options: `{restore_options}`"),
     }
     .of(kind, 1)

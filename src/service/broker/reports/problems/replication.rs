@@ -117,7 +117,7 @@ impl Reports {
                 LASTING.as_secs(),
                 followers.join(" and ")
             ),
-            consequence: "they wait until the follower fetches, or leaves the ISR after replica.lag.time.max.ms",
+            consequence: "they wait until the follower fetches, or leaves the ISR after replica.lag.time.max.ms. Leaving needs etcd",
             repair: "check the follower's problems, and its network to this broker",
         }
         .of(ProblemKind::FollowersStalled, waiting.len());
