@@ -16,7 +16,7 @@ Examples:
   ketcd log dump ketcd-data/orders-0
   ketcd log dump ketcd-data/orders-0/00000000000000000000.log --records
   ketcd log dump ketcd-data/orders-0/00000000000000000000.timeindex -o json
-  ketcd log dump old-disk/orders-0 --committed -o json | ketcd topic produce orders -p 0 -i json
+  ketcd log dump old-disk/orders-0 --committed -o json > orders-0.json
 
 With -o json, each line is a JSON document with one batch, record or index entry.")]
 pub struct DumpArgs {
