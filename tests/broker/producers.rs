@@ -13,6 +13,7 @@ use ketcd::protocol::records::BatchBuilder;
 use crate::broker::fixture::{LONG_MS, peer, topic, topic_with};
 
 const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
+const NOT_LEADER_OR_FOLLOWER: i16 = 6;
 const OUT_OF_ORDER_SEQUENCE_NUMBER: i16 = 45;
 const INVALID_PRODUCER_EPOCH: i16 = 47;
 
@@ -102,7 +103,7 @@ async fn batch_after_a_refused_batch_is_refused_too() {
     assert_eq!(peer.call_at(&request, 3).await.unwrap().results[0].error_code, 0);
     // The client sent this batch before it got the error for the first one; the broker has no state of the producer.
     let response = produce(&mut peer, &topic.name, 1, batch(1, "b")).await;
-    assert_eq!(response.error_code, OUT_OF_ORDER_SEQUENCE_NUMBER);
+    assert_eq!(response.error_code, NOT_LEADER_OR_FOLLOWER);
     for (sequence, value) in [(0, "a"), (1, "b")] {
         assert_eq!(produce(&mut peer, &topic.name, 1, batch(sequence, value)).await.error_code, 0);
     }

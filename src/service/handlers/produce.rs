@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{join_all, ready};
 use kafka_protocol::protocol::StrBytes;
 use ketcd_base::debug;
 use smallvec::SmallVec;
@@ -202,12 +202,9 @@ impl Appender<'_> {
                 }
             };
 
-            if let Some(batch) = &sequenced
-                && let MaybeFuture::Ready(outcome) = &outcome
-            {
-                refused_batches.note(destination, batch, outcome.is_ok());
-            }
-            partitions.push(PartitionAppend { index, batch: sequenced, outcome });
+            let mut append = PartitionAppend { index, batch: sequenced, outcome };
+            append.note_if_ready(destination, refused_batches);
+            partitions.push(append);
         }
         TopicAppend { name: produced.name, id: produced.id, partitions }
     }
@@ -370,14 +367,49 @@ async fn wait_for_appends(topics: &mut [TopicAppend], refused_batches: &RefusedB
 }
 
 impl PartitionAppend {
+    #[inline]
+    fn note_if_ready(&mut self, to: Destination<'_>, refused_batches: &RefusedBatches) {
+        let Some(batch) = &self.batch else { return };
+        match &mut self.outcome {
+            // The connection may not have polled the failure of an earlier batch yet. It does so before it polls this.
+            MaybeFuture::Ready(Err(response)) if response.error == ErrorCode::OutOfOrderSequenceNumber => {
+                self.outcome = MaybeFuture::Pending(Box::pin(ready(Err(std::mem::take(response)))));
+            }
+            MaybeFuture::Ready(outcome) => note_outcome(outcome, to, batch, refused_batches),
+            MaybeFuture::Pending(_) => {}
+        }
+    }
+
     async fn wait(&mut self, name: &str, id: Uuid, refused_batches: &RefusedBatches) {
         if let MaybeFuture::Pending(future) = &mut self.outcome {
-            let outcome = future.await;
+            let mut outcome = future.await;
             if let Some(batch) = &self.batch {
-                refused_batches.note(Destination { name, id, index: self.index }, batch, outcome.is_ok());
+                note_outcome(
+                    &mut outcome,
+                    Destination { name, id, index: self.index },
+                    batch,
+                    refused_batches,
+                );
             }
             self.outcome = MaybeFuture::Ready(outcome);
         }
+    }
+}
+
+/// Remembers the outcome for the producer's next batches. Makes its error retriable if only an earlier batch is missing, which will come again.
+#[inline]
+fn note_outcome(
+    outcome: &mut AppendOutcome,
+    to: Destination<'_>,
+    batch: &SequencedBatch,
+    refused_batches: &RefusedBatches,
+) {
+    let Err(response) = outcome else { return refused_batches.note_accepted(to, batch) };
+    refused_batches.note_refused(to, batch, response.error);
+
+    if response.error == ErrorCode::OutOfOrderSequenceNumber && refused_batches.count_later_batch(to, batch) {
+        let message = "an earlier batch of the producer was refused, and must be sent again first";
+        *response = error_response(&ApiError::new(ErrorCode::NotLeaderOrFollower, message));
     }
 }
 

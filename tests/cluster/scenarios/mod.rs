@@ -14,6 +14,7 @@ mod name_servers;
 mod network_partitions;
 mod pauses;
 mod reassignment;
+mod refused_batches;
 mod rolling_restart;
 mod scale;
 #[cfg(feature = "seeded-bugs")]
