@@ -1,5 +1,6 @@
 //! `ketcd log` on files of a partition.
 
+use std::ops::Range;
 use std::path::Path;
 
 use harness::program::run;
@@ -121,6 +122,16 @@ fn dump_of_committed_records_refuses_files_of_other_logs() {
 }
 
 #[test]
+fn dump_of_committed_records_refuses_offsets_that_go_back() {
+    let data = data();
+    let file = data.path().join("orders-0/00000000000000000000.log");
+    std::fs::write(&file, [batch(256, Codec::None), batch(2, Codec::None)].concat()).unwrap();
+
+    let refused = run(&["log", "dump", text(&file), "--committed"]);
+    assert!(refused.code == 1 && refused.stderr.contains("offsets go back"), "{}", refused.stderr);
+}
+
+#[test]
 fn zeros_before_an_intact_batch_are_damage() {
     let data = data();
     let file = data.path().join("orders-0/00000000000000000000.log");
@@ -161,6 +172,36 @@ fn missing_path_exits_with_1_and_is_in_the_error() {
         assert_eq!(empty.code, 1, "{empty:?}");
         assert!(empty.stderr.contains("no .log files there"), "{empty:?}");
     }
+}
+
+/// Repairs a log of these segments, and returns the one range of offsets that is lost.
+fn lost_by_repair(segments: &[(i64, &[Vec<u8>])]) -> Range<i64> {
+    let data = data();
+    let partition = data.path().join("orders-0");
+    for (base, batches) in segments {
+        std::fs::write(partition.join(format!("{base:020}.log")), batches.concat()).unwrap();
+    }
+
+    let lost = run(&["log", "repair", text(&partition), "--execute", "-o", "json"]).json();
+    assert_eq!(lost.as_array().unwrap().len(), 1, "{lost}");
+    run(&["log", "verify", text(&partition), "--allow-gaps"]).ok();
+    lost[0]["first_offset"].as_i64().unwrap()..lost[0]["end_offset"].as_i64().unwrap()
+}
+
+#[test]
+fn repair_removes_the_batch_with_a_wrong_offset_and_keeps_the_others() {
+    for wrong in [0, 3, 4098] {
+        // Compaction has left a gap before the last one.
+        let batches = [0, wrong, 4, 10].map(|base| batch(base, Codec::None));
+        assert_eq!(lost_by_repair(&[(0, &batches)]), 2..4, "{wrong}");
+        assert_eq!(lost_by_repair(&[(0, &batches[..2]), (4, &batches[2..])]), 2..4, "{wrong}");
+    }
+}
+
+#[test]
+fn repair_covers_zeros_in_the_place_of_the_last_batches_of_a_sealed_segment() {
+    let sealed = [batch(0, Codec::None), vec![0; 200]];
+    assert_eq!(lost_by_repair(&[(0, &sealed), (4, &[batch(4, Codec::None)])]), 2..4);
 }
 
 #[test]

@@ -286,6 +286,11 @@ impl BatchHeader {
         self.producer_id >= 0
     }
 
+    /// Whether it is like the empty batches with which a log covers the offsets of lost records.
+    pub const fn may_stand_for_lost_offsets(&self) -> bool {
+        self.record_count == 0 && !self.has_producer_id()
+    }
+
     /// When compaction may remove the batch's tombstones, in milliseconds (KIP-534).
     pub const fn delete_horizon_ms(&self) -> Option<i64> {
         if self.attributes & ATTRIBUTE_DELETE_HORIZON != 0 { Some(self.base_timestamp) } else { None }

@@ -10,6 +10,8 @@ use crate::sys::files::read::FileReader;
 
 /// A larger batch counts as damaged, in bytes.
 const BATCH_BYTES_MAX: usize = 1 << 30;
+/// Bytes that are compared with zero at a time. Apache Kafka may preallocate a whole segment.
+const CHUNK_BYTES: usize = 1 << 20;
 
 /// A batch and its position.
 #[derive(Debug, Clone)]
@@ -35,9 +37,15 @@ pub enum SegmentError {
         /// What is wrong.
         error: BatchError,
     },
+    /// Damage has left zeros in the place of batches.
+    #[error("position {position}: intact batches follow these zeros, and were not read")]
+    Zeros {
+        /// The position of the first zero.
+        position: u64,
+    },
 }
 
-/// Reads the batches of a segment file in order. Ends at the end of the file, at the first zeros (space for later records), or after an
+/// Reads the batches of a segment file in order. Ends at the end of the file, at the zeros of its preallocated space, or after an
 /// error.
 #[derive(Debug)]
 pub struct SegmentReader {
@@ -57,30 +65,59 @@ impl SegmentReader {
         self.file.size_bytes().saturating_sub(self.position)
     }
 
+    /// The position of the first intact batch at or after `position`. Reads the rest of the file.
+    pub fn find_intact_batch(&self, position: u64) -> io::Result<Option<u64>> {
+        if self.has_only_zeros_from(position)? {
+            return Ok(None);
+        }
+
+        let rest = self.read_at(position, usize::MAX)?;
+        let found = (0..rest.len()).find(|start| rest.get(*start..).is_some_and(begins_with_intact_batch));
+        Ok(found.map(|start| position + start as u64))
+    }
+
+    fn has_only_zeros_from(&self, position: u64) -> io::Result<bool> {
+        for start in (position..self.file.size_bytes()).step_by(CHUNK_BYTES) {
+            if self.read_at(start, CHUNK_BYTES)?.iter().any(|byte| *byte != 0) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    fn read_at(&self, position: u64, bytes_max: usize) -> io::Result<Vec<u8>> {
+        let left = usize::try_from(self.file.size_bytes().saturating_sub(position)).unwrap_or(usize::MAX);
+        let mut bytes = vec![0; left.min(bytes_max)];
+        self.file.read_exact_at(&mut bytes, position)?;
+        Ok(bytes)
+    }
+
     fn read(&mut self) -> Result<Option<SegmentBatch>, SegmentError> {
-        let left = usize::try_from(self.bytes_left()).unwrap_or(usize::MAX);
-        if left == 0 {
-            return Ok(None);
-        }
         let position = self.position;
-        let mut head = [0; BATCH_HEADER_BYTES];
-        let have = left.min(BATCH_HEADER_BYTES);
-        let Some(known) = head.get_mut(..have) else { return Ok(None) };
-        self.file.read_exact_at(known, position)?;
-        if known.iter().all(|byte| *byte == 0) {
-            return Ok(None);
+        let head = self.read_at(position, BATCH_HEADER_BYTES)?;
+        if head.iter().all(|byte| *byte == 0) {
+            // A batch at this very position is one that a running broker has just appended.
+            let is_damage = self.find_intact_batch(position)?.is_some_and(|found| found > position);
+            return if is_damage { Err(SegmentError::Zeros { position }) } else { Ok(None) };
         }
+
         let bad = |error: BatchError| SegmentError::Batch { position, error };
-        let header = BatchHeader::parse(known).map_err(bad)?;
+        let header = BatchHeader::parse(&head).map_err(bad)?;
         let need = header.size_bytes();
+        let left = usize::try_from(self.bytes_left()).unwrap_or(usize::MAX);
         if need > left || need > BATCH_BYTES_MAX {
             return Err(bad(BatchError::Truncated { have: left, need }));
         }
-        let mut bytes = vec![0; need];
-        self.file.read_exact_at(&mut bytes, position)?;
+
+        let bytes = self.read_at(position, need)?;
         self.position += need as u64;
         Ok(Some(SegmentBatch { position, header, bytes: bytes.into() }))
     }
+}
+
+fn begins_with_intact_batch(bytes: &[u8]) -> bool {
+    let Ok(header) = BatchHeader::parse(bytes) else { return false };
+    bytes.get(..header.size_bytes()).is_some_and(|batch| header.verify_crc(batch).is_ok())
 }
 
 impl Iterator for SegmentReader {

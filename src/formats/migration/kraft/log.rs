@@ -113,7 +113,8 @@ impl Replay {
     /// `is_last`: after a crash the last segment may end with an incomplete batch, which was never committed.
     fn file(&mut self, path: &Path, is_last: bool) -> Result<(), MetadataLogError> {
         let failed = |source| MetadataLogError::Io { path: path.to_owned(), source };
-        for placed in SegmentReader::open(path).map_err(failed)? {
+        let mut reader = SegmentReader::open(path).map_err(failed)?;
+        while let Some(placed) = reader.next() {
             let (position, error) = match placed {
                 Ok(placed) => match placed.header.verify_crc(&placed.bytes) {
                     Ok(()) => {
@@ -123,9 +124,10 @@ impl Replay {
                     Err(error) => (placed.position, error),
                 },
                 Err(SegmentError::Io(source)) => return Err(failed(source)),
+                Err(zeros @ SegmentError::Zeros { .. }) => return Err(invalid(path, zeros)),
                 Err(SegmentError::Batch { position, error }) => (position, error),
             };
-            if is_last && !has_batch_after(path, position).map_err(failed)? {
+            if is_last && reader.find_intact_batch(position + 1).map_err(failed)?.is_none() {
                 break;
             }
             return Err(invalid(path, format!("position {position}: {error}")));
@@ -175,18 +177,6 @@ impl Replay {
             (record, None) => self.metadata.apply(record),
         }
     }
-}
-
-/// Whether a valid batch begins after `position`: then the bytes there are damaged, not an incomplete end.
-fn has_batch_after(path: &Path, position: u64) -> io::Result<bool> {
-    let bytes = read::small(path, u64::MAX)?;
-    let rest = bytes.get(usize::try_from(position).unwrap_or(usize::MAX)..).unwrap_or_default();
-    let is_batch = |rest: &[u8]| {
-        let header = BatchHeader::parse(rest).ok()?;
-        let batch = rest.get(..header.size_bytes())?;
-        header.verify_crc(batch).ok()
-    };
-    Ok((1..rest.len()).any(|at| rest.get(at..).and_then(is_batch).is_some()))
 }
 
 fn invalid(path: &Path, why: impl ToString) -> MetadataLogError {

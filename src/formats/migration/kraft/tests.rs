@@ -98,6 +98,18 @@ fn exported_metadata_is_read_back() {
 }
 
 #[test]
+fn zeros_before_an_intact_batch_are_not_the_end_of_a_file() {
+    let directory = support::directory();
+    let snapshot = export(&cluster(), &Directories::new(), Release::V4_0);
+    let mut damaged = snapshot.bytes;
+    damaged[..80].fill(0);
+    std::fs::write(directory.path().join(&snapshot.name), damaged).unwrap();
+
+    let error = log::read(directory.path()).unwrap_err();
+    assert!(error.to_string().contains("follow these zeros"), "{error}");
+}
+
+#[test]
 fn changes_and_deletions_are_applied_in_order() {
     let kept = TopicId::new(Uuid::from_u128(1)).unwrap();
     let removed = TopicId::new(Uuid::from_u128(2)).unwrap();

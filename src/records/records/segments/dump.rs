@@ -72,8 +72,7 @@ pub fn dump(path: &Path, DumpOptions { records, json }: DumpOptions, out: &mut S
 pub fn dump_committed(path: &Path, markers: &Markers, json: bool, out: &mut Stdout) -> Outcome {
     let mut outcome = Ok(());
     for_each_batch(path, |placed| {
-        keep_first_error(&mut outcome, print_if_committed(placed, markers, json, out));
-        Ok(())
+        keep_first_error(&mut outcome, print_if_committed(placed, markers, json, out))
     })?;
     outcome
 }
@@ -97,7 +96,7 @@ fn print_if_committed(placed: &SegmentBatch, markers: &Markers, json: bool, out:
     if header.is_transactional() {
         let marker = markers
             .end_of(header)
-            .ok_or_else(|| left_out("is in a transaction whose end is missing or may be damaged"))?;
+            .ok_or_else(|| left_out("is in a transaction that is open, or whose end may be lost"))?;
         if !marker.commits {
             return Ok(());
         }
@@ -124,7 +123,7 @@ fn segment(path: &Path, with_records: bool, json: bool, out: &mut Stdout) -> Out
             text_line(sentence(&batch), out)?
         }
         if with_records {
-            keep_first_error(&mut outcome, print_records(placed, json, out));
+            keep_first_error(&mut outcome, print_records(placed, json, out))?;
         }
         Ok(())
     })?;
@@ -135,11 +134,16 @@ fn segment(path: &Path, with_records: bool, json: bool, out: &mut Stdout) -> Out
     outcome
 }
 
-/// The dump goes on, because the batches after a damaged one may be the last copy of their records.
-fn keep_first_error(outcome: &mut Outcome, next: Outcome) {
+/// The dump goes on, because the batches after a damaged one may be the last copy of their records. Only a closed output ends it.
+fn keep_first_error(outcome: &mut Outcome, next: Outcome) -> Outcome {
+    if next.as_ref().is_err_and(|error| error.kind == ErrorKind::OutputClosed) {
+        return next;
+    }
+
     if outcome.is_ok() {
         *outcome = next;
     }
+    Ok(())
 }
 
 fn describe(placed: &SegmentBatch) -> Batch {

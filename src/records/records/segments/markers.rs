@@ -17,10 +17,12 @@ pub struct Markers {
     lost: BTreeSet<i64>,
     /// The offset after the last intact batch.
     end: i64,
+    /// No checksum covers the base offset of a batch. With a wrong one, a marker would end another transaction.
+    has_wrong_order: bool,
 }
 
 impl Markers {
-    /// Fails if the files are not the segments of one partition. The dump reports their damage.
+    /// Fails if the files are not the segments of one partition, or their offsets go back. The dump reports other damage.
     pub fn read(segments: &[PathBuf]) -> Outcome<Self> {
         check_one_partition(segments)?;
 
@@ -33,17 +35,22 @@ impl Markers {
             if read.is_err() {
                 markers.lost.insert(markers.end);
             }
+            if markers.has_wrong_order {
+                return Err(Error::failure("offsets go back, so the ends of transactions are unknown")
+                    .at(path.display())
+                    .help("--records prints everything, and ketcd log verify lists all damage"));
+            }
         }
         Ok(markers)
     }
 
     fn add(&mut self, SegmentBatch { header, bytes, .. }: &SegmentBatch) {
-        let stands_for_lost_offsets = header.record_count == 0 && !header.has_producer_id();
-        if stands_for_lost_offsets || header.verify_crc(bytes).is_err() {
+        if header.may_stand_for_lost_offsets() || header.verify_crc(bytes).is_err() {
             self.lost.insert(self.end);
             return;
         }
 
+        self.has_wrong_order |= header.base_offset < self.end;
         self.end = header.next_offset();
         if header.is_control()
             && let Some(body) = bytes.get(BATCH_HEADER_BYTES..)

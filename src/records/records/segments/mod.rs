@@ -4,7 +4,6 @@ pub mod dump;
 pub mod index;
 pub mod markers;
 pub mod verify;
-mod zeros;
 
 use std::path::Path;
 
@@ -14,17 +13,13 @@ use crate::protocol::records::segment_reader::{SegmentBatch, SegmentReader};
 /// Visits the batches of a segment, and returns the size of its preallocated space. Fails if damage keeps it from reading all.
 fn for_each_batch(path: &Path, mut visit: impl FnMut(&SegmentBatch) -> Outcome) -> Outcome<u64> {
     let mut reader = SegmentReader::open(path)?;
-    let mut end = 0;
     for batch in reader.by_ref() {
         let batch = batch.map_err(|error| {
             Error::failure(error.to_string())
                 .help("the rest of this file was not read; ketcd log repair finds intact batches there")
         })?;
-        end += batch.bytes.len() as u64;
         visit(&batch)?;
     }
-
-    zeros::check_end(path, end)?;
     Ok(reader.bytes_left())
 }
 

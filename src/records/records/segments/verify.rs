@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::{base_offset, index, zeros};
+use super::{base_offset, index};
 use crate::admin::client::records::records;
 use crate::admin::prelude::*;
 use crate::protocol::records::batch::BatchHeader;
@@ -65,10 +65,7 @@ pub fn segment(path: &Path, order: &mut Order, options: VerifyOptions) -> Outcom
         }
     }
     if whole {
-        match zeros::check_end(path, verdict.size_bytes) {
-            Ok(()) => verdict.preallocated_bytes = reader.bytes_left(),
-            Err(error) => verdict.problems.push(error.cause),
-        }
+        verdict.preallocated_bytes = reader.bytes_left();
     }
     indexes(path, &headers, &mut verdict);
     Ok(verdict)

@@ -80,7 +80,7 @@ pub async fn run(args: RepairArgs) -> Outcome {
     let holes = count(found.len(), "damaged range");
     if args.execute {
         repair_holes(&volume, name, &found).map_err(cannot)?;
-        message!("{holes} repaired; start the broker again");
+        message!("{holes} repaired");
     } else {
         message!("dry run: {holes} would be repaired with --execute; nothing was changed");
     }

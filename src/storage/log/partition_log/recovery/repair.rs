@@ -13,7 +13,7 @@ use crate::log::format::offset;
 use crate::log::log_dir::gate;
 use crate::log::segment::listing::Listing;
 use crate::log::segment::scan::map_segment;
-use crate::protocol::records::batch::BATCH_HEADER_BYTES;
+use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use crate::sys::{DataFile, Map, Volume};
 use crate::types::Offset;
 
@@ -74,7 +74,9 @@ fn holes_of(
         epoch,
     };
     while at + BATCH_HEADER_BYTES <= map.len() {
-        if let Some(header) = good_batch(map, &mut present, at, next)? {
+        if let Some(header) = good_batch(map, &mut present, at, next)?
+            && !has_too_high_offset(map, &mut present, at, &header, next, next_base)?
+        {
             at += header.size_bytes();
             next = header.next_offset();
             epoch = header.partition_leader_epoch;
@@ -86,11 +88,34 @@ fn holes_of(
         next = header.base_offset;
     }
     // At the end of the last segment, the broker truncates incomplete batches itself.
-    let has_more = map.get(at..map.len()).unwrap_or_default().iter().any(|byte| *byte != 0);
-    if let Some(next_base) = next_base.filter(|next_base| has_more && next < *next_base) {
+    if let Some(next_base) = next_base
+        && next < next_base
+        && at < map.len()
+    {
         holes.push(hole(at, map.len(), next, next_base, epoch));
     }
     Ok(epoch)
+}
+
+/// No checksum covers a base offset. If the batch at `at` begins after `expected` and overlaps its successor, although it would fit between
+/// the two, it is the damaged one.
+fn has_too_high_offset(
+    map: &Map,
+    present: &mut usize,
+    at: usize,
+    header: &BatchHeader,
+    expected: i64,
+    next_base: Option<i64>,
+) -> io::Result<bool> {
+    let gap = header.base_offset - expected;
+    if gap == 0 {
+        return Ok(false);
+    }
+
+    let end = at + header.size_bytes();
+    let successor = good_batch(map, present, end, header.next_offset() - gap)?;
+    let limit = successor.map(|successor| successor.base_offset).or(next_base);
+    Ok(limit.is_some_and(|limit| limit < header.next_offset()))
 }
 
 /// Rewrites the segments with `holes`, with empty batches in their place. The old files are kept with the suffix `.damaged`; the
