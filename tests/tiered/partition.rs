@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use harness::client::{self, ConsumedRecord, TOPIC, code, named, now_ms, records_of, text};
-use harness::{REQUEST_TIMEOUT, Wait, eventually};
+use harness::{Broker, REQUEST_TIMEOUT, Wait, eventually};
 use ketcd::client::BrokerConn;
 use ketcd::client::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use ketcd::client::messages::fetch_response::PartitionData;
@@ -42,6 +42,11 @@ pub struct Partition {
 }
 
 impl Partition {
+    /// The first partition of `t`, at a broker outside of the test's cluster.
+    pub fn at(broker: &Broker) -> Self {
+        Self { brokers: vec![broker.bootstrap()], topic: "t".to_owned(), index: 0 }
+    }
+
     /// A new connection to the leader.
     pub async fn leader(&self) -> BrokerConn {
         eventually("the leader is reached", async || {

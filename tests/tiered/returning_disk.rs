@@ -77,7 +77,7 @@ fn running_broker_compares_its_log_after_another_has_had_its_id() {
         let mut other = Broker::on_etcd(data.path(), &tiered.cluster.etcd.endpoint(), &settings);
         other.add_settings(&tiered.bucket.settings());
         let mut other = other.started();
-        let at_other = Partition { brokers: vec![other.bootstrap()], topic: "t".to_owned(), index: 0 };
+        let at_other = Partition::at(&other);
         at_other.write(6..11).await;
         at_other.until_local_start(10).await;
         assert!(other.stop().success());

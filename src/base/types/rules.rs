@@ -171,8 +171,8 @@
 //! - **R4** `OFFSET_OUT_OF_RANGE` means deleted. A store that is unknown, slow or damaged never causes it, nor a share group's skip.
 //! - **R5** Produce requests and local fetches never wait for the store, except under rule R6.
 //! - **R6** A leader whose log may lack committed records begins its role only with a confirmed manifest. If the log ends before the manifest
-//!   does, or has another epoch there, the bucket wins: the log restarts at the manifest's end, and other records are kept as a stray. The
-//!   leader of a restored partition with a backup appends that first.
+//!   does, or has another epoch or batch there, the bucket wins: the log restarts at the manifest's end. Its records are kept as a stray, unless
+//!   the bucket has the last of its batches, or has deleted their offsets. The leader of a restored partition with a backup appends that first.
 //! - **R7** Absence deletes nothing. A wrong bucket, later metadata in it, a wrong checksum, remote segments without a manifest or an unknown format
 //!   stop the tiering of a partition, and health says so. A gap is kept and reported, unless the metadata says that its records have expired.
 //! - **R8** Batches from the store are checked before they are served.

@@ -91,10 +91,6 @@ fn other_broker(tiered: &Tiered, id: i32) -> Broker {
     broker.started()
 }
 
-fn partition_at(broker: &Broker) -> Partition {
-    Partition { brokers: vec![broker.bootstrap()], topic: "t".to_owned(), index: 0 }
-}
-
 /// Commits an offset of partition 0, with a leader epoch and the group's name as metadata.
 async fn commit(tiered: &Tiered, group: &str, topic: &str, offset: i64) {
     let partition = OffsetCommitRequestPartition::default()
@@ -281,7 +277,7 @@ fn rehearsal_changes_no_object_of_the_running_cluster() {
 
         restore(tiered, "--cluster other --rehearse --yes").ok();
         let broker = other_broker(tiered, 1);
-        let rehearsed = partition_at(&broker);
+        let rehearsed = Partition::at(&broker);
         rehearsed.assert_has(0..6).await;
         assert_eq!(committed(&rehearsed.brokers, "readers").await, Some((3, -1)));
         rehearsed.write(6..11).await;
@@ -321,7 +317,7 @@ fn rehearsal_does_not_connect_to_the_addresses_of_the_original_brokers() {
             first.run(&["cluster", "health"]).stdout.contains("Start the missing brokers (2)")
         });
         let _second = other_broker(tiered, 2);
-        partition_at(&first).assert_has(0..6).await;
+        Partition::at(&first).assert_has(0..6).await;
         client::until_in_sync(&[first.bootstrap()], "t").await;
         for listener in listeners {
             listener.set_nonblocking(true).unwrap();
@@ -359,7 +355,7 @@ fn take_over_fences_the_old_cluster_also_after_an_interruption() {
         assert_eq!(tiered.bucket.list(""), objects);
 
         let broker = other_broker(tiered, 1);
-        let new = partition_at(&broker);
+        let new = Partition::at(&broker);
         new.write(6..9).await;
         new.until_local_start(8).await;
         new.assert_has(0..9).await;
@@ -488,7 +484,7 @@ async fn broker_with_an_embedded_store_comes_back_from_a_folder() {
     broker.add_settings(&["remote.log.manager.task.interval.ms=100"]);
     broker.start();
     client::create_topic(&broker.bootstrap(), "t", 1, &topic_settings(&[])).await;
-    let partition = partition_at(&broker);
+    let partition = Partition::at(&broker);
     partition.write(0..7).await;
     eventually_blocking("the folder has the topic", || restore(&[]).stderr.contains("t-0: offsets 0 to 5"));
     assert_prints(&restore(&["--take-over", "--yes"]), 1, &["stop the broker first"]);

@@ -6,6 +6,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use super::read::transfer;
 use super::{PAUSE, TierFailure, TierLeader};
 use crate::log::Unusable;
 use crate::protocol::records::batch::{self, BatchHeader};
@@ -46,8 +47,7 @@ impl TierLeader {
         }
 
         let copied = self.copied_batch_before(manifest.end).await;
-        let was_skipped_as_lost =
-            copied.is_some_and(|copied| copied.record_count == 0 && !copied.has_producer_id());
+        let was_skipped_as_lost = copied.is_some_and(|copied| copied.may_stand_for_lost_offsets());
         Ok(if was_skipped_as_lost { Comparison::Diverges } else { comparison })
     }
 
@@ -57,6 +57,7 @@ impl TierLeader {
         manifest: &Manifest,
         offsets: Range<Offset>,
     ) -> Result<bool, Unusable> {
+        // Retention and trims delete from the start, so they also apply to what an older disk has at these offsets.
         if offsets.is_empty() || offsets.end <= manifest.start {
             return Ok(true);
         }
@@ -98,7 +99,7 @@ impl TierLeader {
             Ok(headers.find(|header| (header.base_offset..header.next_offset()).contains(&offset.get())))
         };
         // After a restore, all partitions may do this at the same time.
-        self.storage.downloads.run(store, download).await
+        transfer(&self.storage, download).await
     }
 
     /// Repeats `ask` on the store's threads, and shows its failures in health. `None` if this broker resigns first.

@@ -182,7 +182,7 @@ async fn download(storage: Arc<RemoteStorage>, name: String, block: Block) -> Ti
 }
 
 /// Makes a download in its turn. An object counts as missing only in the right bucket, because an operator may give up its records.
-async fn transfer<T>(
+pub(super) async fn transfer<T>(
     storage: &RemoteStorage,
     download: impl Future<Output = TierResult<T>>,
 ) -> TierResult<T> {
