@@ -14,6 +14,14 @@ pub const SETTING: &str = "share.coordinator.state.topic.num.partitions=5";
 const GROUPS: [&str; 2] = ["java", "librdkafka"];
 const DEAD_LETTERS: &str = "dlq.load";
 
+/// What a test has done to the leaders.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum LeaderFaults {
+    Killed,
+    /// The response of such a leader can arrive after those of its successor. But that leader confirms nothing.
+    PausedOrCutOff,
+}
+
 pub struct ShareConsumers([Worker; 2]);
 
 impl ShareConsumers {
@@ -53,7 +61,7 @@ impl ShareConsumers {
 
     /// Stops the producers of the load. Checks that each group got every record, that no leader forgot an acknowledgement, and that the
     /// dead-letter topic has those that it rejected.
-    pub async fn finish(self, cluster: &Cluster, load: &mut Load) {
+    pub async fn finish(self, cluster: &Cluster, load: &mut Load, faults: LeaderFaults) {
         load.senders_stop().await;
         load.clients_stop().await;
         for (group, worker) in GROUPS.iter().zip(&self.0) {
@@ -69,13 +77,18 @@ impl ShareConsumers {
         }
         let ends = load.leaders.ends().await;
         for (group, seen) in GROUPS.iter().zip(self.0.map(Worker::stop)) {
-            // The response of a leader that was paused or cut off can arrive after those of its successor. But that leader confirms nothing.
+            if faults == LeaderFaults::Killed {
+                assert_eq!(seen.again, [], "{group} got records after their acknowledgement");
+            }
             assert_eq!(seen.done_again, [], "a leader has forgotten acknowledgements of {group}");
             let all = ends.iter().flat_map(|(index, end)| (0..*end).map(|offset| (*index, offset)));
             assert!(seen.got.keys().copied().eq(all), "{group} got {} records of {ends:?}", seen.got.len());
             let letters = dead_letters(cluster, group);
             for (place @ (_, offset), counts) in &seen.got {
-                let deliveries = counts.iter().max();
+                let deliveries = match faults {
+                    LeaderFaults::Killed => counts.last(),
+                    LeaderFaults::PausedOrCutOff => counts.iter().max(),
+                };
                 assert!(offset % 10 != 3 || deliveries != Some(&1), "{group} released {place:?}");
                 // Others have reached the limit of deliveries.
                 let is_expected = offset % 10 == 7 || deliveries == Some(&5) && letters.contains(place);

@@ -19,7 +19,7 @@ use harness::{Cluster, Random, disk, scenario, skip};
 
 use super::{cluster, name_servers};
 use crate::cluster::bank::{self, Bank};
-use crate::cluster::share_consumers::{self, ShareConsumers};
+use crate::cluster::share_consumers::{self, LeaderFaults, ShareConsumers};
 
 /// Small segments, so that they are sealed soon, and a frequent scrub that finds damage in segments that clients no longer read.
 const SETTINGS: [&str; 3] =
@@ -230,7 +230,7 @@ async fn run(mut options: Options, planned: FaultCounts) {
         bank.finish(&mut cluster).await;
     }
     if let Some(queues) = queues {
-        queues.finish(&cluster, &mut load).await;
+        queues.finish(&cluster, &mut load, LeaderFaults::PausedOrCutOff).await;
     }
     let report = load.finish(&mut cluster).await;
     println!(

@@ -14,7 +14,7 @@ use ketcd::protocol::error::ErrorCode;
 use ketcd::types::ids::encode_uuid;
 
 use super::cluster;
-use crate::cluster::share_consumers::{self, ShareConsumers};
+use crate::cluster::share_consumers::{self, LeaderFaults, ShareConsumers};
 
 /// Creates the topic `jobs` with the same replicas for each partition, and lets the group `workers` begin with its oldest records.
 async fn create_jobs(cluster: &Cluster, partitions: i32, replicas: &[i32]) {
@@ -52,7 +52,7 @@ fn share_groups_get_every_record_and_no_acknowledged_one_again() {
             queues.until_in_sync(&cluster).await;
             queues.go_on(3).await;
         }
-        queues.finish(&cluster, &mut load).await;
+        queues.finish(&cluster, &mut load, LeaderFaults::Killed).await;
         load.finish(&mut cluster).await;
     });
 }
