@@ -199,6 +199,40 @@ fn repair_removes_the_batch_with_a_wrong_offset_and_keeps_the_others() {
 }
 
 #[test]
+fn repair_tells_a_wrong_offset_from_a_gap_of_compaction() {
+    // The intact offsets are 0, 8, 10 and 12.
+    for (bases, lost) in [([0, 9, 10, 12], 2..10), ([0, 8, 9, 12], 10..12)] {
+        assert_eq!(lost_by_repair(&[(0, &bases.map(|base| batch(base, Codec::None)))]), lost);
+    }
+}
+
+#[test]
+fn repair_covers_a_damaged_last_batch() {
+    let mut batches = [0, 2].map(|base| batch(base, Codec::None));
+    batches[1][70] ^= 1;
+    assert_eq!(lost_by_repair(&[(0, &batches)]), 2..4);
+}
+
+#[test]
+fn repair_restores_an_abort_marker_from_the_transaction_index() {
+    let record = |offset| in_transaction(offset, 1, 0, b"k");
+    let marker = |offset, kind| in_transaction(offset, 1, ATTRIBUTE_CONTROL, &[0, 0, 0, kind]);
+    let mut batches = [record(0), marker(1, 0), record(2), marker(3, 1)];
+    batches[1][70] ^= 1;
+    // The version, then the producer, the first and the last offset, and the last stable offset.
+    let index = [vec![0, 0], [1, 0, 1, 2].map(i64::to_be_bytes).concat()].concat();
+
+    let data = data();
+    let partition = data.path().join("orders-0");
+    std::fs::write(partition.join("00000000000000000000.log"), batches.concat()).unwrap();
+    std::fs::write(partition.join("00000000000000000000.txnindex"), index).unwrap();
+    run(&["log", "repair", text(&partition), "--execute"]).ok();
+
+    let committed = run(&["log", "dump", text(&partition), "--committed", "-o", "json"]).json();
+    assert_eq!(committed["offset"], 2);
+}
+
+#[test]
 fn repair_covers_zeros_in_the_place_of_the_last_batches_of_a_sealed_segment() {
     let sealed = [batch(0, Codec::None), vec![0; 200]];
     assert_eq!(lost_by_repair(&[(0, &sealed), (4, &[batch(4, Codec::None)])]), 2..4);

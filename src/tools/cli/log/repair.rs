@@ -1,4 +1,4 @@
-//! `ketcd log repair`: restores the only remaining copy of a partition by removing damaged batches from its middle.
+//! `ketcd log repair`: restores the only remaining copy of a partition by removing its damaged batches.
 
 use std::path::PathBuf;
 

@@ -1,0 +1,192 @@
+//! Finds the damaged ranges of a log that no broker uses, and decides what a repair writes in their place.
+
+use std::collections::HashMap;
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::damage::{good_batch, next_good_batch};
+use crate::log::format::empty::empty_batch;
+use crate::log::format::file_names::SegmentFile;
+use crate::log::format::offset;
+use crate::log::producers::transactions::{AbortedTransaction, decode_index};
+use crate::log::segment::listing::Listing;
+use crate::log::segment::scan::map_segment;
+use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
+use crate::protocol::records::marker::EndMarker;
+use crate::sys::{Map, Volume};
+use crate::types::{Millis, Offset, Producer, ProducerEpoch, ProducerId};
+
+/// A range of damaged bytes in a segment.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Hole {
+    /// Base offset of the segment.
+    pub segment: Offset,
+    /// The position in its file.
+    pub position: u64,
+    /// The length of the range.
+    pub size_bytes: u64,
+    /// The first lost offset.
+    pub from: Offset,
+    /// The offset after the last lost one.
+    pub to: Offset,
+    /// The batches that cover the lost offsets.
+    pub(super) replacement: Vec<u8>,
+}
+
+/// Finds the damaged ranges of the log in the directory `partition` of a log directory. Reads the whole log.
+pub fn holes(volume: &Arc<Volume>, partition: &str) -> io::Result<Vec<Hole>> {
+    let bases = Listing::read(volume, partition)?.unwrap_or_default().bases;
+    let mut holes = Vec::new();
+    let mut earlier = EarlierBatches::default();
+    for (at, &base) in bases.iter().enumerate() {
+        let next_base = bases.get(at + 1).copied();
+        let index = volume.read(&SegmentFile::TxnIndex.path(partition, base))?.unwrap_or_default();
+        let aborted = decode_index(&index, base, next_base.unwrap_or(i64::MAX)).unwrap_or_default();
+
+        let map = map_segment(volume, partition, base)?;
+        let mut segment = SegmentSearch { map, present: 0, base, next_base, aborted };
+        holes.extend(segment.holes(&mut earlier)?);
+    }
+    Ok(holes)
+}
+
+/// What a replacement takes from the intact batches before it.
+#[derive(Default)]
+struct EarlierBatches {
+    leader_epoch: i32,
+    timestamp: Millis,
+    producer_epochs: HashMap<i64, i16>,
+}
+
+impl EarlierBatches {
+    fn add(&mut self, header: &BatchHeader) {
+        self.leader_epoch = header.partition_leader_epoch.max(0);
+        self.timestamp = header.max_timestamp;
+        if header.is_transactional() {
+            self.producer_epochs.insert(header.producer_id, header.producer_epoch);
+        }
+    }
+
+    /// Empty batches, and the markers that `aborted` has at these offsets. A consumer skips all records of a producer from the start of an
+    /// aborted transaction until it reads the marker.
+    fn replacement(&self, offsets: &Range<i64>, aborted: &[AbortedTransaction]) -> io::Result<Vec<u8>> {
+        let mut batches = Vec::new();
+        let mut next = offsets.start;
+        for transaction in aborted.iter().filter(|transaction| offsets.contains(&transaction.last_offset)) {
+            batches.extend(self.empty_batch(next..transaction.last_offset));
+            batches.push(self.abort_marker(transaction)?);
+            next = transaction.last_offset + 1;
+        }
+
+        batches.extend(self.empty_batch(next..offsets.end));
+        Ok(batches.concat())
+    }
+
+    fn empty_batch(&self, offsets: Range<i64>) -> Option<Vec<u8>> {
+        if offsets.is_empty() {
+            return None;
+        }
+        Some(empty_batch(offsets.start, offsets.end, self.leader_epoch))
+    }
+
+    fn abort_marker(&self, transaction: &AbortedTransaction) -> io::Result<Vec<u8>> {
+        // The real epochs may have been higher. Lower ones fence nobody.
+        let epoch = self.producer_epochs.get(&transaction.producer_id).copied().unwrap_or(0);
+        let producer = Producer { id: ProducerId(transaction.producer_id), epoch: ProducerEpoch(epoch) };
+        let batch = EndMarker { commits: false, coordinator_epoch: 0 }.batch(producer, self.timestamp);
+
+        let mut header = BatchHeader::parse(&batch).map_err(io::Error::other)?;
+        header.base_offset = transaction.last_offset;
+        header.partition_leader_epoch = self.leader_epoch;
+        Ok(header.write(batch.get(BATCH_HEADER_BYTES..).unwrap_or_default()))
+    }
+}
+
+struct SegmentSearch {
+    map: Map,
+    /// The bytes before this position are in memory.
+    present: usize,
+    base: i64,
+    /// `None` for the active segment.
+    next_base: Option<i64>,
+    aborted: Vec<AbortedTransaction>,
+}
+
+impl SegmentSearch {
+    fn holes(&mut self, earlier: &mut EarlierBatches) -> io::Result<Vec<Hole>> {
+        let mut holes = Vec::new();
+        let mut at = 0;
+        let mut next = self.base;
+        while at + BATCH_HEADER_BYTES <= self.map.len() {
+            if let Some(header) = self.good_batch(at, next)?
+                && !self.has_too_high_offset(at, &header, next)?
+            {
+                at += header.size_bytes();
+                next = header.next_offset();
+                earlier.add(&header);
+                continue;
+            }
+
+            let Some((good, header)) = next_good_batch(&self.map, at + 1, next)? else { break };
+            holes.push(self.hole(at..good, next..header.base_offset, earlier)?);
+            at = good;
+            next = header.base_offset;
+        }
+
+        let end = self.next_base.or_else(|| self.end_of_last_batch(at, next)).unwrap_or(next);
+        if next < end && at < self.map.len() {
+            holes.push(self.hole(at..self.map.len(), next..end, earlier)?);
+        }
+        Ok(holes)
+    }
+
+    fn good_batch(&mut self, at: usize, least: i64) -> io::Result<Option<BatchHeader>> {
+        good_batch(&self.map, &mut self.present, at, least)
+    }
+
+    /// The offset after a damaged batch that ends the file, if its header still tells it. After a crash, the file goes on with zeros or ends
+    /// within a batch, and the broker truncates it.
+    fn end_of_last_batch(&self, at: usize, first_offset: i64) -> Option<i64> {
+        let header = BatchHeader::parse(self.map.get(at..at + BATCH_HEADER_BYTES)?).ok()?;
+        let offsets = i64::from(header.last_offset_delta) + 1;
+        let is_plausible =
+            at + header.size_bytes() == self.map.len() && offsets == i64::from(header.record_count);
+        is_plausible.then_some(first_offset.saturating_add(offsets))
+    }
+
+    /// No checksum covers a base offset. If the batch at `at` begins after `expected` and overlaps its successor, one of the two has a wrong
+    /// one. Compaction leaves gaps too, so this batch counts as damaged only if it fills the gap exactly, or its successor does not fit after it.
+    fn has_too_high_offset(&mut self, at: usize, header: &BatchHeader, expected: i64) -> io::Result<bool> {
+        let gap = header.base_offset - expected;
+        if gap == 0 {
+            return Ok(false);
+        }
+
+        let after = at + header.size_bytes();
+        let least_end = header.next_offset() - gap;
+        let Some(successor) = self.good_batch(after, least_end)? else {
+            return Ok(self.next_base.is_some_and(|next_base| next_base < header.next_offset()));
+        };
+        let overlap = header.next_offset() - successor.base_offset;
+        if overlap <= 0 {
+            return Ok(false);
+        }
+
+        let third = self.good_batch(after + successor.size_bytes(), successor.next_offset())?;
+        let limit = third.map(|third| third.base_offset).or(self.next_base);
+        let successor_fits = limit.is_none_or(|limit| overlap <= limit - successor.next_offset());
+        Ok(overlap == gap || !successor_fits)
+    }
+
+    fn hole(&self, bytes: Range<usize>, offsets: Range<i64>, earlier: &EarlierBatches) -> io::Result<Hole> {
+        Ok(Hole {
+            segment: offset(self.base),
+            position: bytes.start as u64,
+            size_bytes: bytes.len() as u64,
+            from: offset(offsets.start),
+            to: offset(offsets.end),
+            replacement: earlier.replacement(&offsets, &self.aborted)?,
+        })
+    }
+}
