@@ -84,10 +84,9 @@ fn cluster_is_upgraded_and_downgraded_under_load() {
         }
         roll(&mut cluster, &load, CURRENT, &mut count).await;
 
-        let group = tokio::spawn(caught_up(cluster.bootstraps(), load.history.clone(), load.leaders.clone()));
         load.senders_stop().await;
         load.clients_stop().await;
-        group.await.expect("the group catches up");
+        caught_up(cluster.bootstraps(), load.history.clone(), load.leaders.clone()).await;
         for member in &mut members {
             member.tell("stop");
             assert!(member.done("stop", TIMEOUT).await, "a member does not leave");
