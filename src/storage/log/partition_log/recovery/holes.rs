@@ -91,7 +91,8 @@ impl EarlierBatches {
     }
 
     fn abort_marker(&self, transaction: &AbortedTransaction) -> io::Result<Vec<u8>> {
-        // The real epochs may have been higher. Lower ones fence nobody.
+        // The index has neither the producer epoch nor the coordinator epoch of the lost marker. These values may be too low, but never too
+        // high, which would make the log refuse the producer's next batches or the coordinator's next markers.
         let epoch = self.producer_epochs.get(&transaction.producer_id).copied().unwrap_or(0);
         let producer = Producer { id: ProducerId(transaction.producer_id), epoch: ProducerEpoch(epoch) };
         let batch = EndMarker { commits: false, coordinator_epoch: 0 }.batch(producer, self.timestamp);

@@ -1,7 +1,7 @@
 //! Repairs a log with damaged batches, while no broker uses it. For the last copy of a partition (rule S9).
 //!
-//! Replaces damaged batches by one empty batch that covers their offsets, as compaction does (`DefaultRecordBatch`): every valid
-//! record keeps its offset, and readers skip the empty batch.
+//! Replaces damaged batches by empty batches that cover their offsets, as compaction does (`DefaultRecordBatch`): every valid
+//! record keeps its offset, and readers skip the empty batches. Abort markers are restored from the transaction index.
 
 use std::io;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ const REPAIRED_SUFFIX: &str = ".repaired";
 /// Bytes copied at a time.
 const COPY_BYTES: usize = 1 << 20;
 
-/// Rewrites the segments with `holes`, with their replacements. The old files are kept with the suffix `.damaged`; the
+/// Rewrites the segments that have `holes`, and replaces each hole. The old files are kept with the suffix `.damaged`; the
 /// broker rebuilds the indexes. After a crash each segment is old or new, and the call may be repeated.
 pub fn repair_holes(volume: &Arc<Volume>, partition: &str, holes: &[Hole]) -> io::Result<()> {
     for of_segment in holes.chunk_by(|one, other| one.segment == other.segment) {
