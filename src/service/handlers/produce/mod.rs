@@ -5,42 +5,38 @@
 //! - v12+ a transactional batch adds its partition to the transaction (KIP-890).
 //! - acks=0 gets no response. If such an append fails, the connection is closed, as in Kafka: the client cannot notice it otherwise.
 
+mod response;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{join_all, ready};
 use kafka_protocol::protocol::StrBytes;
-use ketcd_base::debug;
 use smallvec::SmallVec;
 use uuid::Uuid;
 
+use self::response::{error_response, finish_request, partition_error_response};
 use super::dispatch::endpoint::{RawApi, RequestContext, Versions, malformed};
-use super::dispatch::leader_hints::node_endpoints;
-use super::dispatch::quotas;
 use super::dispatch::refused_batches::{Destination, RefusedBatches, SequencedBatch};
-use super::dispatch::reply::{CloseReason, Concurrency, Reply, Response};
+use super::dispatch::reply::{CloseReason, Concurrency, Reply};
 use super::dispatch::thread_budget::ThreadBudget;
-use super::dispatch::wire::{NONE, is_internal, text};
-use super::errors;
+use super::dispatch::wire::is_internal;
 use super::transactions::known_abortable;
 use crate::broker::auth::permissions::Permissions;
 use crate::broker::context::partitions::Topic;
 use crate::broker::errors::ApiError;
 use crate::broker::transactions::append::{TransactionalAppendError, TransactionalProducer};
 use crate::coordinator::transaction::state::TransactionalId;
-use crate::log::{AppendError, AppendInfo, AppendOptions, RefusedRecord};
+use crate::log::{AppendInfo, AppendOptions};
 use crate::protocol::error::ErrorCode;
-use crate::protocol::messages::produce::{
-    BatchRecordError, CurrentLeader, PRODUCE_KEY, PartitionResponse, ProduceRequest, ProduceResponse,
-    ProducedTopic, TopicResponse,
-};
+use crate::protocol::messages::produce::{PRODUCE_KEY, PartitionResponse, ProduceRequest, ProducedTopic};
 use crate::protocol::records::batch::{BatchHeader, ProducedBatch};
 use crate::replication::{Acks, Appended, Partition, PartitionError};
 use crate::security::authorizer::Operation;
 use crate::telemetry::metrics::{self, Flow};
 use crate::types::quota::Quota;
-use crate::types::{BrokerId, Clock, MaybeFuture, Offset, TopicId};
+use crate::types::{Clock, MaybeFuture, Offset, TopicId};
 
 const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
 const FIRST_VERSION_THAT_ADDS_PARTITIONS: i16 = 12;
@@ -424,120 +420,6 @@ impl TopicAppend {
     }
 }
 
-/// The client's quotas make it wait for `pause` before its next request.
-#[inline]
-fn finish_request(
-    context: &RequestContext,
-    acks: i16,
-    topics: TopicAppends,
-    pause: Duration,
-) -> Result<Response, CloseReason> {
-    if acks == ACKS_NONE {
-        finish_without_response(topics, pause)
-    } else {
-        Ok(respond(context, topics, pause))
-    }
-}
-
-/// acks=0 has no response: closing the connection is the only way to report a failed append.
-fn finish_without_response(topics: TopicAppends, pause: Duration) -> Result<Response, CloseReason> {
-    let mut first_failure = None;
-    for topic in topics {
-        for (index, outcome) in TopicAppend::outcomes(topic.partitions) {
-            if let Err(response) = outcome {
-                metrics::request_error(PRODUCE_KEY, response.error.code());
-                first_failure.get_or_insert_with(|| {
-                    format!("{}-{index}: {}: {}", topic.name, response.error.name(), error_message(&response))
-                });
-            }
-        }
-    }
-
-    match first_failure {
-        None => Ok(Response { pause, ..Response::default() }),
-        Some(cause) => Err(CloseReason::SilentProduceFailed(cause)),
-    }
-}
-
-fn respond(context: &RequestContext, topics: TopicAppends, pause: Duration) -> Response {
-    let mut leaders = Vec::new();
-    let topics = topics.into_iter().map(|topic| topic_response(topic, &mut leaders)).collect();
-    let response = ProduceResponse {
-        topics,
-        throttle_time_ms: quotas::millis(pause),
-        node_endpoints: node_endpoints(context, &leaders),
-    };
-
-    let chunks = response.encode_frame(context.version, context.correlation_id);
-    Response { chunks, pause, ..Response::default() }
-}
-
-/// Adds the brokers that its errors name to `leaders`.
-#[inline]
-fn topic_response(topic: TopicAppend, leaders: &mut Vec<BrokerId>) -> TopicResponse {
-    let partitions = TopicAppend::outcomes(topic.partitions).map(|(index, outcome)| match outcome {
-        Ok(info) => success_response(index, &info),
-        Err(refusal) => {
-            let code = refusal.error;
-            debug!(topic = %topic.name, partition = index, code = code.name(), cause = error_message(&refusal), "produce refused");
-            metrics::request_error(PRODUCE_KEY, code.code());
-
-            if refusal.current_leader.leader_id != NONE {
-                leaders.push(BrokerId(refusal.current_leader.leader_id));
-            }
-            PartitionResponse { index, ..*refusal }
-        }
-    });
-    TopicResponse { partitions: partitions.collect(), name: topic.name, id: topic.id }
-}
-
-fn success_response(index: i32, info: &AppendInfo) -> PartitionResponse {
-    PartitionResponse {
-        index,
-        base_offset: info.first_offset.get(),
-        log_append_time_ms: info.log_append_time_ms.unwrap_or(-1),
-        log_start_offset: info.log_start_offset.get(),
-        ..PartitionResponse::default()
-    }
-}
-
-fn error_response(error: &ApiError) -> Box<PartitionResponse> {
-    Box::new(PartitionResponse {
-        error: error.code,
-        error_message: error.text(),
-        ..PartitionResponse::default()
-    })
-}
-
-/// As [`error_response`], with what the client should know: the leader that it should use (KIP-951), or the records that the log refused.
-fn partition_error_response(error: PartitionError) -> Box<PartitionResponse> {
-    let mut response = match errors::of_partition(&error) {
-        // Programs search for Kafka's sentences.
-        code @ (ErrorCode::MessageTooLarge | ErrorCode::NotEnoughReplicas) => error_response(&code.into()),
-        code => error_response(&ApiError::new(code, &error)),
-    };
-
-    match error {
-        PartitionError::NotLeader { leader, epoch, .. } => {
-            let leader_id = leader.map_or(NONE, BrokerId::get);
-            response.current_leader = CurrentLeader { leader_id, leader_epoch: epoch.get() };
-        }
-        PartitionError::Append(AppendError::RefusedRecords(records)) => {
-            let record_error = |record: &RefusedRecord| BatchRecordError {
-                batch_index: record.index,
-                message: Some(text(record.reason.to_string())),
-            };
-            response.record_errors = records.iter().map(record_error).collect();
-        }
-        _ => {}
-    }
-    response
-}
-
-fn error_message(response: &PartitionResponse) -> &str {
-    response.error_message.as_ref().map_or("", |message| message.as_str())
-}
-
 #[cfg(test)]
 mod tests {
     use std::future::pending;
@@ -558,7 +440,11 @@ mod tests {
         }));
         let appends = (0..).zip([slow, other]);
         let partitions = appends.map(|(index, outcome)| PartitionAppend { index, batch: None, outcome });
-        let topic = TopicAppend { name: text("t"), id: Uuid::nil(), partitions: partitions.collect() };
+        let topic = TopicAppend {
+            name: StrBytes::from_static_str("t"),
+            id: Uuid::nil(),
+            partitions: partitions.collect(),
+        };
         assert!(wait_for_appends(&mut [topic], &RefusedBatches::default()).now_or_never().is_none());
         assert!(is_polled.load(Ordering::Relaxed));
     }
