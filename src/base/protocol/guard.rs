@@ -61,7 +61,11 @@ impl Counts {
     fn fields(&mut self, reader: &mut Reader<'_>, fields: &'static [Field]) -> Result<(), DecodeError> {
         let version = reader.version;
         for field in fields.iter().filter(|field| field.is_in(version)) {
-            self.field(reader, field)?;
+            // Most fields are numbers, which cost less to skip than a call does.
+            match field.kind {
+                Kind::Fixed(bytes) => reader.skip(bytes, field.name)?,
+                _ => self.field(reader, field)?,
+            }
         }
         self.tagged_fields(reader, fields)
     }

@@ -7,6 +7,7 @@
 //! - A consumer that sends its rack is redirected to a replica there if `replica.selector.class` is set. Consumers since v11 may read from
 //!   followers (KIP-392).
 
+use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -88,10 +89,13 @@ impl RawApi for FetchRequest {
                 ..params
             };
 
-            let fetched = fetch::fetch(&context.broker.fetches, &mut session, &params);
-            let (fetched, pause) = match params.follower {
-                None => context.with_thread_time(fetched).await,
-                Some(_) => (fetched.await, Duration::ZERO),
+            let (fetched, pause) = {
+                // The future is large, and each move would copy it.
+                let fetch = pin!(fetch::fetch(&context.broker.fetches, &mut session, &params));
+                match params.follower {
+                    None => context.with_thread_time(fetch).await,
+                    Some(_) => (fetch.await, Duration::ZERO),
+                }
             };
 
             if let Some(permissions) = &permissions {

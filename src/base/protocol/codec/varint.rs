@@ -42,6 +42,8 @@ fn take_within(input: &mut &[u8], bytes_max: u32) -> Option<u64> {
     }
 }
 
+/// Kept apart, so that [`take_within`] is small enough to be inlined.
+#[inline(never)]
 fn take_long(input: &mut &[u8], bytes_max: u32) -> Option<u64> {
     let mut value = 0u64;
     for (place, &byte) in (0..bytes_max).zip(input.iter()) {
