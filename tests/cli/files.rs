@@ -206,27 +206,37 @@ fn repair_tells_a_wrong_offset_from_a_gap_of_compaction() {
     }
 }
 
-#[test]
-fn repair_covers_a_damaged_last_batch() {
-    let mut batches = [0, 2].map(|base| batch(base, Codec::None));
-    batches[1][70] ^= 1;
-    assert_eq!(lost_by_repair(&[(0, &batches)]), 2..4);
-}
-
-#[test]
-fn repair_restores_an_abort_marker_from_the_transaction_index() {
+/// A data directory with an aborted transaction, whose marker is damaged, and a committed one.
+fn data_with_damaged_marker(transaction_index: &[u8]) -> TempDir {
     let record = |offset| in_transaction(offset, 1, 0, b"k");
     let marker = |offset, kind| in_transaction(offset, 1, ATTRIBUTE_CONTROL, &[0, 0, 0, kind]);
     let mut batches = [record(0), marker(1, 0), record(2), marker(3, 1)];
     batches[1][70] ^= 1;
-    // The version, then the producer, the first and the last offset, and the last stable offset.
-    let index = [vec![0, 0], [1, 0, 1, 2].map(i64::to_be_bytes).concat()].concat();
 
     let data = data();
     let partition = data.path().join("orders-0");
     std::fs::write(partition.join("00000000000000000000.log"), batches.concat()).unwrap();
-    std::fs::write(partition.join("00000000000000000000.txnindex"), index).unwrap();
-    run(&["log", "repair", text(&partition), "--execute"]).ok();
+    std::fs::write(partition.join("00000000000000000000.txnindex"), transaction_index).unwrap();
+    data
+}
+
+#[test]
+fn repair_warns_of_a_marker_that_it_cannot_restore() {
+    for index in ["", "damaged"] {
+        let data = data_with_damaged_marker(index.as_bytes());
+        let repair = run(&["log", "repair", text(&data.path().join("orders-0"))]);
+        assert!(repair.stderr.contains("warning: a transaction was open at offset 1"), "{repair:?}");
+    }
+}
+
+#[test]
+fn repair_restores_an_abort_marker_from_the_transaction_index() {
+    // The version, then the producer, the first and the last offset, and the last stable offset.
+    let index = [vec![0, 0], [1, 0, 1, 2].map(i64::to_be_bytes).concat()].concat();
+    let data = data_with_damaged_marker(&index);
+    let partition = data.path().join("orders-0");
+    let repair = run(&["log", "repair", text(&partition), "--execute"]);
+    assert!(repair.code == 0 && !repair.stderr.contains("warning"), "{repair:?}");
 
     let committed = run(&["log", "dump", text(&partition), "--committed", "-o", "json"]).json();
     assert_eq!(committed["offset"], 2);

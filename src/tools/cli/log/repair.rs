@@ -59,6 +59,7 @@ pub async fn run(args: RepairArgs) -> Outcome {
     if !read::is_directory(&args.path) {
         return Err(cannot(std::io::ErrorKind::NotADirectory.into()).help(hint));
     }
+
     // The lock is in the parent of the real path.
     let partition = Volume::open(&args.path).map_err(cannot)?;
     let path = partition.root();
@@ -68,15 +69,24 @@ pub async fn run(args: RepairArgs) -> Outcome {
     if !read::directory(path).map_err(cannot)?.iter().any(is_segment) {
         return Err(Error::failure("there are no segments").at(path.display()).help(hint));
     }
+
     let _lock = if args.execute { Some(lock_to_change(root)?) } else { None };
     let volume = Volume::open(root).map_err(cannot)?;
     let found = holes(&volume, name).map_err(cannot)?;
+
     let lost: Vec<LostRange> = found.iter().map(LostRange::from).collect();
     args.output.list(&lost, Table::new(&["SEGMENT", "POSITION", "SIZE", "LOST OFFSETS"]), |it| {
         let is_known = it.first_offset < it.end_offset;
         let offsets = is_known.then(|| format!("{}-{}", it.first_offset, it.end_offset - 1));
         json!([it.segment, it.position, words::bytes(it.size_bytes), offsets.as_deref().unwrap_or("none")])
     })?;
+    if let Some(hole) = found.iter().find(|hole| hole.may_lose_marker) {
+        message!(
+            "warning: a transaction was open at offset {}, and its commit or abort may be lost: see \"Records are corrupt\" in docs/failures.md",
+            hole.from
+        );
+    }
+
     let holes = count(found.len(), "damaged range");
     if args.execute {
         repair_holes(&volume, name, &found).map_err(cannot)?;

@@ -143,7 +143,11 @@ fn stray_logs(strays: &[Stray]) -> Option<Problem> {
 
 fn damaged_records(damaged: &[DamagedLog]) -> Option<Problem> {
     let DamagedLog { partition, from, until, reason, .. } = damaged.first()?;
-    let first = format!("{partition} from offset {from} to before {until}");
+    let first = if from < until {
+        format!("{partition} from offset {from} to before {until}")
+    } else {
+        format!("{partition} at offset {from}")
+    };
 
     let problem = Message {
         fact: &format!("records of {} are damaged: {reason}", count_with_first(damaged.len(), "partition", first)),

@@ -18,7 +18,7 @@ use crate::log::format::offset;
 use crate::log::partition_log::Log;
 use crate::log::partition_log::writer_queue::{Closed, WriterState};
 use crate::log::segment::scan::{Scan, read_ahead};
-use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader, MAGIC};
+use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader, LOG_OVERHEAD_BYTES, MAGIC};
 use crate::sys::Map;
 use crate::types::{LeaderEpoch, MaybeFuture, Offset};
 
@@ -201,9 +201,27 @@ impl Log {
 
 /// Whether a good batch with later offsets follows the position where a scan stopped.
 fn has_batches_after(map: &Map, found: &Scan) -> io::Result<bool> {
-    // The records of the bad batch may contain batches: skip the whole batch if its length is plausible.
-    let from = bad_batch(map, found).map_or(found.end.position as usize, |(range, _)| range.end);
-    Ok(next_good_batch(map, from, found.end.offset)?.is_some())
+    let least = found.end.offset;
+    let Some((next, _)) = next_good_batch(map, found.end.position as usize, least)? else { return Ok(false) };
+    let Some((range, header)) = bad_batch(map, found) else { return Ok(true) };
+    if next >= range.end {
+        return Ok(true);
+    }
+
+    // The records of the bad batch may contain batches. They count only if its checksum shows that it ends before them.
+    let has_wrong_length = has_checksum_of(map, range.start..next, &header)?;
+    Ok(has_wrong_length || next_good_batch(map, range.end, least)?.is_some())
+}
+
+/// Whether `range` is a batch with the checksum in `header`, whatever length that has.
+pub(super) fn has_checksum_of(map: &Map, range: Range<usize>, header: &BatchHeader) -> io::Result<bool> {
+    if range.len() < BATCH_HEADER_BYTES {
+        return Ok(false);
+    }
+
+    map.populate(range.clone())?;
+    let batch_length = i32::try_from(range.len() - LOG_OVERHEAD_BYTES).unwrap_or(i32::MAX);
+    Ok(BatchHeader { batch_length, ..*header }.verify_crc(map.get(range).unwrap_or_default()).is_ok())
 }
 
 /// The first good batch at or after the byte `at` whose base offset is at least `least`: its position and its header. Reads all bytes in
@@ -252,12 +270,12 @@ pub(super) fn good_batch(
     Ok(header.verify_crc(map.get(whole).unwrap_or_default()).is_ok().then_some(header))
 }
 
-/// The byte range of the batch at which a scan stopped, and the offset after it; `None` if its header is not plausible.
-fn bad_batch(map: &Map, found: &Scan) -> Option<(Range<usize>, i64)> {
+/// The byte range and the header of the batch at which a scan stopped; `None` if its header is not plausible.
+fn bad_batch(map: &Map, found: &Scan) -> Option<(Range<usize>, BatchHeader)> {
     let start = found.end.position as usize;
     let header = BatchHeader::parse(map.get(start..start + BATCH_HEADER_BYTES)?).ok()?;
     let end = start + header.size_bytes();
-    (header.base_offset == found.end.offset && end <= map.len()).then(|| (start..end, header.next_offset()))
+    (header.base_offset == found.end.offset && end <= map.len()).then_some((start..end, header))
 }
 
 /// The offset after the last batch, if that batch was written completely and is bad.
@@ -268,7 +286,7 @@ fn end_of_complete_batch(map: &Map, found: &Scan) -> Option<i64> {
         return None;
     }
     let (range, next) = match bad_batch(map, found) {
-        Some(batch) => batch,
+        Some((range, header)) => (range, header.next_offset()),
         // The file may end within the batch.
         None if BatchHeader::parse(head).is_ok_and(|header| header.base_offset == found.end.offset) => {
             return None;

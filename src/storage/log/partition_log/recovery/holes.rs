@@ -1,6 +1,6 @@
 //! Finds the damaged ranges of a log that no broker uses, and decides what a repair writes in their place.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
@@ -9,13 +9,14 @@ use super::damage::{good_batch, next_good_batch};
 use crate::log::format::empty::empty_batch;
 use crate::log::format::file_names::SegmentFile;
 use crate::log::format::offset;
+use crate::log::log_dir::offset_checkpoints::{Checkpoint, OffsetCheckpoints};
 use crate::log::producers::transactions::{AbortedTransaction, decode_index};
 use crate::log::segment::listing::Listing;
 use crate::log::segment::scan::map_segment;
 use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use crate::protocol::records::marker::EndMarker;
 use crate::sys::{Map, Volume};
-use crate::types::{Millis, Offset, Producer, ProducerEpoch, ProducerId};
+use crate::types::{Millis, Offset, Producer, ProducerEpoch, ProducerId, TopicPartition};
 
 /// A range of damaged bytes in a segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,25 +31,59 @@ pub struct Hole {
     pub from: Offset,
     /// The offset after the last lost one.
     pub to: Offset,
+    /// Whether a transaction was open that may have ended in the lost offsets, with a marker that cannot be restored.
+    pub may_lose_marker: bool,
     /// The batches that cover the lost offsets.
     pub(super) replacement: Vec<u8>,
 }
 
 /// Finds the damaged ranges of the log in the directory `partition` of a log directory. Reads the whole log.
 pub fn holes(volume: &Arc<Volume>, partition: &str) -> io::Result<Vec<Hole>> {
+    // ORDER: before the segments, which a running broker may extend during a dry run.
+    let recorded = RecordedOffsets::read(volume, partition)?;
     let bases = Listing::read(volume, partition)?.unwrap_or_default().bases;
+
     let mut holes = Vec::new();
     let mut earlier = EarlierBatches::default();
     for (at, &base) in bases.iter().enumerate() {
         let next_base = bases.get(at + 1).copied();
         let index = volume.read(&SegmentFile::TxnIndex.path(partition, base))?.unwrap_or_default();
+        // Without an intact index no marker is restored, which `Hole::may_lose_marker` reports.
         let aborted = decode_index(&index, base, next_base.unwrap_or(i64::MAX)).unwrap_or_default();
 
         let map = map_segment(volume, partition, base)?;
-        let mut segment = SegmentSearch { map, present: 0, base, next_base, aborted };
+        let mut segment = SegmentSearch { map, present: 0, base, next_base, recorded, aborted };
         holes.extend(segment.holes(&mut earlier)?);
     }
     Ok(holes)
+}
+
+/// What the checkpoints of the log directory say about the log.
+#[derive(Clone, Copy, Default)]
+struct RecordedOffsets {
+    log_start: i64,
+    /// A batch ends here: the last one, after a clean shutdown. `None` if the checkpoints do not know the log.
+    recovery_point: Option<i64>,
+    is_compacted: bool,
+}
+
+impl RecordedOffsets {
+    fn read(volume: &Volume, partition: &str) -> io::Result<Self> {
+        let Some(partition) = TopicPartition::from_directory_name(partition) else {
+            return Ok(Self::default());
+        };
+        let checkpoints = OffsetCheckpoints::read(volume)?;
+        Ok(Self {
+            log_start: checkpoints.get(Checkpoint::LogStart, &partition),
+            recovery_point: checkpoints.find(Checkpoint::RecoveryPoint, &partition),
+            is_compacted: checkpoints.find(Checkpoint::Cleaner, &partition).is_some(),
+        })
+    }
+
+    /// Whether neither compaction nor retention explains that `offsets` are missing.
+    fn had_records(self, offsets: Range<i64>) -> bool {
+        self.recovery_point.is_some() && !self.is_compacted && offsets.start.max(self.log_start) < offsets.end
+    }
 }
 
 /// What a replacement takes from the intact batches before it.
@@ -57,25 +92,35 @@ struct EarlierBatches {
     leader_epoch: i32,
     timestamp: Millis,
     producer_epochs: HashMap<i64, i16>,
+    /// The producers whose transaction is open.
+    in_transaction: HashSet<i64>,
 }
 
 impl EarlierBatches {
     fn add(&mut self, header: &BatchHeader) {
         self.leader_epoch = header.partition_leader_epoch.max(0);
         self.timestamp = header.max_timestamp;
-        if header.is_transactional() {
-            self.producer_epochs.insert(header.producer_id, header.producer_epoch);
+        if !header.is_transactional() {
+            return;
+        }
+
+        self.producer_epochs.insert(header.producer_id, header.producer_epoch);
+        if header.is_control() {
+            self.in_transaction.remove(&header.producer_id);
+        } else {
+            self.in_transaction.insert(header.producer_id);
         }
     }
 
     /// Empty batches, and the markers that `aborted` has at these offsets. A consumer skips all records of a producer from the start of an
     /// aborted transaction until it reads the marker.
-    fn replacement(&self, offsets: &Range<i64>, aborted: &[AbortedTransaction]) -> io::Result<Vec<u8>> {
+    fn replacement(&mut self, offsets: &Range<i64>, aborted: &[AbortedTransaction]) -> io::Result<Vec<u8>> {
         let mut batches = Vec::new();
         let mut next = offsets.start;
         for transaction in aborted.iter().filter(|transaction| offsets.contains(&transaction.last_offset)) {
             batches.extend(self.empty_batch(next..transaction.last_offset));
             batches.push(self.abort_marker(transaction)?);
+            self.in_transaction.remove(&transaction.producer_id);
             next = transaction.last_offset + 1;
         }
 
@@ -111,6 +156,7 @@ struct SegmentSearch {
     base: i64,
     /// `None` for the active segment.
     next_base: Option<i64>,
+    recorded: RecordedOffsets,
     aborted: Vec<AbortedTransaction>,
 }
 
@@ -135,9 +181,8 @@ impl SegmentSearch {
             next = header.base_offset;
         }
 
-        let end = self.next_base.or_else(|| self.end_of_last_batch(at, next)).unwrap_or(next);
-        if next < end && at < self.map.len() {
-            holes.push(self.hole(at..self.map.len(), next..end, earlier)?);
+        if let Some(offsets) = self.lost_at_end(at, next) {
+            holes.push(self.hole(at..self.map.len(), offsets, earlier)?);
         }
         Ok(holes)
     }
@@ -146,14 +191,17 @@ impl SegmentSearch {
         good_batch(&self.map, &mut self.present, at, least)
     }
 
-    /// The offset after a damaged batch that ends the file, if its header still tells it. After a crash, the file goes on with zeros or ends
-    /// within a batch, and the broker truncates it.
-    fn end_of_last_batch(&self, at: usize, first_offset: i64) -> Option<i64> {
-        let header = BatchHeader::parse(self.map.get(at..at + BATCH_HEADER_BYTES)?).ok()?;
-        let offsets = i64::from(header.last_offset_delta) + 1;
-        let is_plausible =
-            at + header.size_bytes() == self.map.len() && offsets == i64::from(header.record_count);
-        is_plausible.then_some(first_offset.saturating_add(offsets))
+    /// The offsets that are lost after the last intact batch, which ends at the position `at` and the offset `next`. `None` if the segment ends
+    /// as it should.
+    fn lost_at_end(&self, at: usize, next: i64) -> Option<Range<i64>> {
+        let Some(next_base) = self.next_base else {
+            // Beyond the recovery point, the broker itself truncates what a crash has left.
+            let synced = self.recorded.recovery_point?;
+            return (next < synced).then_some(next..synced);
+        };
+
+        let has_other_bytes = at < self.map.len() && next <= next_base;
+        (has_other_bytes || self.recorded.had_records(next..next_base)).then_some(next..next_base)
     }
 
     /// No checksum covers a base offset. If the batch at `at` begins after `expected` and overlaps its successor, one of the two has a wrong
@@ -167,7 +215,10 @@ impl SegmentSearch {
         let after = at + header.size_bytes();
         let least_end = header.next_offset() - gap;
         let Some(successor) = self.good_batch(after, least_end)? else {
-            return Ok(self.next_base.is_some_and(|next_base| next_base < header.next_offset()));
+            return Ok(match self.next_base {
+                Some(next_base) => next_base < header.next_offset(),
+                None => self.recorded.recovery_point == Some(least_end),
+            });
         };
         let overlap = header.next_offset() - successor.base_offset;
         if overlap <= 0 {
@@ -180,14 +231,21 @@ impl SegmentSearch {
         Ok(overlap == gap || !successor_fits)
     }
 
-    fn hole(&self, bytes: Range<usize>, offsets: Range<i64>, earlier: &EarlierBatches) -> io::Result<Hole> {
+    fn hole(
+        &self,
+        bytes: Range<usize>,
+        offsets: Range<i64>,
+        earlier: &mut EarlierBatches,
+    ) -> io::Result<Hole> {
+        let replacement = earlier.replacement(&offsets, &self.aborted)?;
         Ok(Hole {
             segment: offset(self.base),
             position: bytes.start as u64,
             size_bytes: bytes.len() as u64,
             from: offset(offsets.start),
             to: offset(offsets.end),
-            replacement: earlier.replacement(&offsets, &self.aborted)?,
+            may_lose_marker: !offsets.is_empty() && !earlier.in_transaction.is_empty(),
+            replacement,
         })
     }
 }

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use ketcd_base::{debug, info, warn};
 
+use super::damage::has_checksum_of;
 use super::replay::{load_producers, remove_snapshots};
 use super::sealed::{remove_foreign_batches, sealed_before};
 use super::swap;
@@ -26,7 +27,7 @@ use crate::log::segment::Segment;
 use crate::log::segment::listing::Listing;
 use crate::log::segment::scan::{Scan, ScanOptions, SegmentEnd, index_of, scan};
 use crate::protocol::records::batch::BatchHeader;
-use crate::sys::DataFile;
+use crate::sys::{DataFile, Map};
 use crate::types::mutation::{Mutation, mutated};
 use crate::types::{LeaderEpoch, Offset};
 
@@ -286,9 +287,7 @@ fn recover_segments(
             interval_bytes: config.index_interval_bytes,
             ..ScanOptions::known(base)
         };
-        let mut found = scan(&map, options, |header, _| {
-            epochs.assign(header.partition_leader_epoch, header.base_offset);
-        })?;
+        let mut found = scan_to_recover(&map, options, &mut epochs)?;
         epoch = found.epoch;
         // A gap is where the cleaner removed records. If the segment ends in zeros, its last records were lost with the power.
         let is_whole = size == u64::from(found.end.position);
@@ -354,6 +353,27 @@ fn recover_segments(
         return Ok(Opened { writer, segments });
     }
     Err(Unusable::Closed.into())
+}
+
+/// Finds the end of the good batches, and adds their leader epochs to `epochs`.
+///
+/// Synced batches are not verified, but the header of the next batch confirms their length. The last one needs its checksum for that: a
+/// damaged length may lead into the zeros after the log, beyond intact batches.
+fn scan_to_recover(map: &Map, options: ScanOptions, epochs: &mut Epochs) -> std::io::Result<Scan> {
+    let mut last = None;
+    let found = scan(map, options, |header, _| {
+        epochs.assign(header.partition_leader_epoch, header.base_offset);
+        last = Some(*header);
+    })?;
+
+    let end = found.end.position as usize;
+    if let Some(last) = last
+        && end < map.len()
+        && !has_checksum_of(map, end - last.size_bytes()..end, &last)?
+    {
+        return scan(map, ScanOptions { verify_from: last.base_offset, ..options }, |_, _| {});
+    }
+    Ok(found)
 }
 
 /// Permits the removal of all that follows the good batches, which end at `end`.

@@ -17,7 +17,7 @@ use crate::log::partition_log::Log;
 use crate::log::partition_log::writer_queue::WriterState;
 use crate::log::removal_reason::RemovalReason;
 use crate::log::segment::Segment;
-use crate::log::segment::scan::{ScanOptions, SegmentEnd, continues, scan, scan_from};
+use crate::log::segment::scan::{Scan, ScanOptions, SegmentEnd, continues, scan, scan_from};
 use crate::log::segment::verified_ranges::Damage;
 use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use crate::sys::Map;
@@ -98,10 +98,7 @@ impl Log {
         }
         // Check from the start of the segment, to find its first damage.
         let found = scan(&map, options, |_, _| {}).map_err(failed)?;
-        let ends_early =
-            found.end.offset < end_offset && (!options.gaps || found.end.position < end_position);
-        let missing = || format!("records before offset {end_offset} are missing");
-        let Some(reason) = found.stopped_by.or_else(|| ends_early.then(missing)) else {
+        let Some(reason) = reason_of_damage(&found, end_position, options) else {
             if segment.is_sealed() {
                 // A wrong entry in the index file can hide a batch.
                 segment.set_checked_index(OffsetIndex::Memory(found.index));
@@ -156,6 +153,20 @@ impl Log {
     pub(super) fn may_have_gaps(&self) -> bool {
         self.config_ref().cleanup_compact || self.cleaned_offset().is_some()
     }
+}
+
+/// What is wrong with a segment that should end at `end_position`, after a scan of all of it.
+fn reason_of_damage(found: &Scan, end_position: u32, options: ScanOptions) -> Option<String> {
+    if let Some(reason) = &found.stopped_by {
+        return Some(reason.clone());
+    }
+
+    let ends_in_zeros = found.end.position < end_position;
+    if found.end.offset < options.end_offset && (ends_in_zeros || !options.gaps) {
+        return Some(format!("records before offset {} are missing", options.end_offset));
+    }
+    // A client would read them as a batch.
+    ends_in_zeros.then(|| "zeros follow the last batch of a segment".to_owned())
 }
 
 /// Checks the batches in `range`, unless another thread does so meanwhile. Returns whether they are good.

@@ -122,6 +122,44 @@ fn valid_batches_after_a_flipped_bit_are_truncated_only_if_damage_is_accepted() 
 }
 
 #[test]
+fn length_that_reaches_beyond_the_last_batch_does_not_hide_intact_batches() {
+    for synced in [false, true] {
+        let mut fixture = Fixture::new();
+        let (log, ends) = committed(&fixture);
+        if synced {
+            log.flush().wait_blocking().unwrap();
+            fixture.dirs().housekeep();
+        }
+        drop(log);
+        fixture.crash();
+        zero(&fixture, ends[9]);
+        // This adds 256 bytes, more than the last batch has.
+        flip(&fixture, ends[7] + 10);
+
+        fixture.open();
+        let error = fixture.log(config()).ready().wait_blocking().unwrap_err();
+        let is_found = matches!(error, Unusable::Corrupt { position, .. } if u64::from(position) == ends[7]);
+        assert!(is_found, "{synced}: {error}");
+    }
+}
+
+#[test]
+fn torn_batch_whose_value_is_a_batch_is_no_damage() {
+    let mut fixture = Fixture::new();
+    fixture.dirs().registered().unwrap();
+    let log = fixture.log(config());
+    append_ok(&log, batch(NOW, &[&batch(NOW, &[b"inner"]), &[7; 5000]]));
+    drop(log);
+    fixture.crash();
+    zero(&fixture, 4096);
+
+    fixture.open();
+    let log = fixture.log(config());
+    log.ready().wait_blocking().unwrap();
+    assert_eq!(log.log_end_offset(), at(0));
+}
+
+#[test]
 fn damaged_last_batch_that_was_completely_written_is_a_missing_end() {
     let mut fixture = Fixture::new();
     let (log, ends) = committed(&fixture);

@@ -5,10 +5,12 @@ use std::sync::Arc;
 use crate::config::TopicConfig;
 use crate::log::background::stop_signal::Stop;
 use crate::log::dirs::scrub;
+use crate::log::partition_log::recovery::repair;
 use crate::log::segment::scan::index_of;
 use crate::log::testing::*;
 use crate::log::{Log, ReadError, ReadOptions};
 use crate::protocol::records::batch;
+use crate::sys::Volume;
 
 const RECORDS: i64 = 9;
 
@@ -144,6 +146,67 @@ fn a_sealed_segment_that_is_missing_empty_or_cut_is_never_skipped() {
             assert_eq!(fixture.dirs().damaged().len(), 0);
         }
     }
+}
+
+fn change_segment(fixture: &Fixture, base: i64, change: impl FnOnce(&mut Vec<u8>)) {
+    let mut bytes = fs::read(segment(fixture, base)).unwrap();
+    change(&mut bytes);
+    fs::write(segment(fixture, base), bytes).unwrap();
+}
+
+/// Repairs the closed log. Returns the offsets that a consumer then misses.
+fn lost_after_repair(fixture: &mut Fixture) -> Vec<i64> {
+    let volume = Volume::open(&fixture.path()).unwrap();
+    let holes = repair::holes(&volume, "t-0").unwrap();
+    repair::repair_holes(&volume, "t-0", &holes).unwrap();
+    assert_eq!(repair::holes(&volume, "t-0").unwrap(), []);
+
+    fixture.open();
+    let log = fixture.log(small_segments());
+    assert_eq!(append_ok(&log, batch(NOW, &[b"new"])).first_offset, at(RECORDS));
+    let read = consume(&log, 0, RECORDS + 1, 1 << 20);
+    (0..=RECORDS).filter(|offset| read.iter().all(|record| record.offset != *offset)).collect()
+}
+
+#[test]
+fn zeros_after_the_batches_of_a_sealed_segment_are_never_served() {
+    let mut fixture = Fixture::new();
+    leave_log(&mut fixture, true);
+    change_segment(&fixture, 2, |bytes| bytes.extend([0; 40]));
+
+    fixture.open();
+    let (end, error) = read_from(&fixture.log(small_segments()), 2);
+    assert_eq!((end, is_damage(error)), (4, true));
+
+    fixture.close();
+    assert_eq!(lost_after_repair(&mut fixture), [0_i64; 0]);
+}
+
+#[test]
+fn repair_covers_a_last_batch_with_any_damage() {
+    // The last three change the offset, the length and the record.
+    let damages: [fn(&mut Vec<u8>); 5] = [
+        |bytes| bytes.fill(0),
+        |bytes| bytes.truncate(100),
+        |bytes| bytes[6] ^= 16,
+        |bytes| bytes[10] ^= 16,
+        |bytes| bytes[100] ^= 1,
+    ];
+    for (case, damage) in damages.into_iter().enumerate() {
+        let mut fixture = Fixture::new();
+        leave_log(&mut fixture, true);
+        change_segment(&fixture, 8, damage);
+        assert_eq!(lost_after_repair(&mut fixture), [8], "{case}");
+    }
+}
+
+#[test]
+fn repair_covers_sealed_segments_that_are_cut_or_missing() {
+    let mut fixture = Fixture::new();
+    leave_log(&mut fixture, true);
+    change_segment(&fixture, 0, |bytes| bytes.truncate(bytes.len() / 2));
+    fs::remove_file(segment(&fixture, 4)).unwrap();
+    assert_eq!(lost_after_repair(&mut fixture), [1, 4, 5]);
 }
 
 #[test]
