@@ -41,4 +41,15 @@ impl Listing {
         listing.snapshots.sort_unstable();
         Ok(Some(listing))
     }
+
+    /// Whether the renamed file of a deleted segment before `offset` is still there.
+    pub fn has_deleted_before(&self, offset: i64) -> bool {
+        let deleted = self.left_behind.iter().filter_map(|name| name.strip_suffix(DELETED_SUFFIX));
+        let mut bases = deleted.filter_map(|name| SegmentFile::Log.base_offset(name));
+        bases.any(|base| base < offset)
+    }
+
+    pub fn has_unfinished_swap(&self) -> bool {
+        self.left_behind.iter().any(|name| name.ends_with(SWAP_SUFFIX))
+    }
 }

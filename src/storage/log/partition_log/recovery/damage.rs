@@ -163,14 +163,16 @@ impl Log {
         later: &[i64],
     ) -> io::Result<Result<(), Unusable>> {
         let was_synced = found.end.offset < self.recovery_point().get();
+        // Zeros are the normal end of a log, unless it is known to have had more records.
+        let is_at_bad_batch = found.stopped_by.is_some() || self.check_end(found.end.offset).is_err();
         // A power failure may lose any page that was not synced. A process that dies loses none, so a bad batch that is not the last one
         // was damaged later.
-        let is_damage = was_synced || (found.stopped_by.is_some() && !self.log_dir().lost.pages);
+        let is_damage = was_synced || (is_at_bad_batch && !self.log_dir().lost.pages);
         if is_damage && (has_batches_after(map, found)? || self.has_batches(later)?) {
             return Ok(Err(Unusable::Corrupt {
                 segment: offset(base),
                 position: found.end.position,
-                reason: found.stopped_by.as_deref().unwrap_or("synced batches are missing").into(),
+                reason: found.stopped_by.as_deref().unwrap_or("batches are missing").into(),
             }));
         }
         let end = offset(found.end.offset);

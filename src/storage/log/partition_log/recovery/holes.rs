@@ -41,9 +41,12 @@ pub struct Hole {
 pub fn holes(volume: &Arc<Volume>, partition: &str) -> io::Result<Vec<Hole>> {
     // ORDER: before the segments, which a running broker may extend during a dry run.
     let recorded = RecordedOffsets::read(volume, partition)?;
-    let bases = Listing::read(volume, partition)?.unwrap_or_default().bases;
+    let listing = Listing::read(volume, partition)?.unwrap_or_default();
+    // Until the broker has completed a swap, records that seem to be missing may be in the cleaned segment.
+    let recorded = if listing.has_unfinished_swap() { RecordedOffsets::default() } else { recorded };
+    let bases = &listing.bases;
 
-    let mut holes = Vec::new();
+    let mut holes = Vec::from_iter(missing_first_segments(&listing, recorded));
     let mut earlier = EarlierBatches::default();
     for (at, &base) in bases.iter().enumerate() {
         let next_base = bases.get(at + 1).copied();
@@ -58,10 +61,34 @@ pub fn holes(volume: &Arc<Volume>, partition: &str) -> io::Result<Vec<Hole>> {
     Ok(holes)
 }
 
+/// The hole between the log start offset and the first segment.
+fn missing_first_segments(listing: &Listing, recorded: RecordedOffsets) -> Option<Hole> {
+    let first = *listing.bases.first()?;
+    let start = recorded.log_start;
+    // After a crash, the start offset in the checkpoint may be from before a deletion.
+    let is_start_known = recorded.recovery_point.is_some()
+        && recorded.is_log_start_certain
+        && !listing.has_deleted_before(first);
+    if !is_start_known || first <= start {
+        return None;
+    }
+
+    Some(Hole {
+        segment: offset(start),
+        position: 0,
+        size_bytes: 0,
+        from: offset(start),
+        to: offset(first),
+        may_lose_marker: false,
+        replacement: empty_batch(start, first, 0),
+    })
+}
+
 /// What the checkpoints of the log directory say about the log.
 #[derive(Clone, Copy, Default)]
 struct RecordedOffsets {
     log_start: i64,
+    is_log_start_certain: bool,
     /// A batch ends here: the last one, after a clean shutdown. `None` if the checkpoints do not know the log.
     recovery_point: Option<i64>,
     is_compacted: bool,
@@ -75,6 +102,7 @@ impl RecordedOffsets {
         let checkpoints = OffsetCheckpoints::read(volume)?;
         Ok(Self {
             log_start: checkpoints.get(Checkpoint::LogStart, &partition),
+            is_log_start_certain: checkpoints.log_starts_are_certain(),
             recovery_point: checkpoints.find(Checkpoint::RecoveryPoint, &partition),
             is_compacted: checkpoints.find(Checkpoint::Cleaner, &partition).is_some(),
         })

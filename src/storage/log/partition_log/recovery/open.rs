@@ -10,7 +10,7 @@ use super::replay::{load_producers, remove_snapshots};
 use super::sealed::{remove_foreign_batches, sealed_before};
 use super::swap;
 use crate::log::error::{FileError, Unusable};
-use crate::log::format::file_names::{DELETED_SUFFIX, PARTITION_METADATA, SegmentFile};
+use crate::log::format::file_names::{PARTITION_METADATA, SegmentFile};
 use crate::log::format::index::OffsetIndex;
 use crate::log::format::leader_epochs::Epochs;
 use crate::log::format::{checkpoint, offset};
@@ -241,9 +241,7 @@ fn recover(log: &Arc<Log>, accepts_damage: bool, has_readers: bool) -> Result<Op
 /// Raises a start offset that was not on the disk yet when the segments before it were removed. Their renamed files are still there.
 fn raise_start_past_deleted(log: &Log, listing: &Listing) -> Result<(), Unusable> {
     let Some(first) = listing.bases.first().copied() else { return Ok(()) };
-    let deleted = listing.left_behind.iter().filter_map(|name| name.strip_suffix(DELETED_SUFFIX));
-    let mut bases = deleted.filter_map(|name| SegmentFile::Log.base_offset(name));
-    if log.log_start_offset().get() < first && bases.any(|base| base < first) {
+    if log.log_start_offset().get() < first && listing.has_deleted_before(first) {
         log.store_offset(Checkpoint::LogStart, offset(first))?;
         log.set_log_start(&Permit::UNUSED, first);
     }

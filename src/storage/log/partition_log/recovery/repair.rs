@@ -26,33 +26,51 @@ pub fn repair_holes(volume: &Arc<Volume>, partition: &str, holes: &[Hole]) -> io
         let Some(first) = of_segment.first() else { continue };
         let base = first.segment.get();
         let path = SegmentFile::Log.path(partition, base);
-        let repaired = format!("{path}{REPAIRED_SUFFIX}");
-        gate::remove_other_file(volume, &repaired)?;
-        let map = map_segment(volume, partition, base)?;
-        // An empty file with the mode of the old one.
-        volume.copy_start(&volume.root().join(&path), &repaired, 0)?;
-        let output = volume.create_file(&repaired)?;
-        let mut from = 0;
-        let mut end = 0;
-        for hole in of_segment {
-            let position = usize::try_from(hole.position).unwrap_or(usize::MAX);
-            copy(&map, from..position, &output, &mut end)?;
-            output.write_at(&hole.replacement, end)?;
-            end += hole.replacement.len() as u64;
-            from = position + usize::try_from(hole.size_bytes).unwrap_or(usize::MAX);
+        if volume.file_size(&path)?.is_some() {
+            rewrite_segment(volume, partition, base, of_segment)?;
+        } else {
+            remove_indexes(volume, partition, base)?;
+            volume.write_atomically(&path, &first.replacement)?;
         }
-        copy(&map, from..map.len(), &output, &mut end)?;
-        output.sync()?;
-        for kind in [SegmentFile::Index, SegmentFile::TimeIndex] {
-            gate::remove_other_file(volume, &kind.path(partition, base))?;
-        }
-        let damaged = free_name(volume, format!("{path}{DAMAGED_SUFFIX}"))?;
-        volume.link_or_copy(&volume.root().join(&path), &damaged)?;
-        volume.open_file(&damaged)?.sync()?;
-        // ORDER: both files are synced before the new one gets the segment's name. The name always has a file: without one, the next call
-        // would not find the segment.
-        volume.rename(&repaired, &path)?;
-        volume.sync_directory(partition)?;
+    }
+    Ok(())
+}
+
+fn rewrite_segment(volume: &Arc<Volume>, partition: &str, base: i64, holes: &[Hole]) -> io::Result<()> {
+    let path = SegmentFile::Log.path(partition, base);
+    let repaired = format!("{path}{REPAIRED_SUFFIX}");
+    gate::remove_other_file(volume, &repaired)?;
+    let map = map_segment(volume, partition, base)?;
+    // An empty file with the mode of the old one.
+    volume.copy_start(&volume.root().join(&path), &repaired, 0)?;
+    let output = volume.create_file(&repaired)?;
+
+    let mut from = 0;
+    let mut end = 0;
+    for hole in holes {
+        let position = usize::try_from(hole.position).unwrap_or(usize::MAX);
+        copy(&map, from..position, &output, &mut end)?;
+        output.write_at(&hole.replacement, end)?;
+        end += hole.replacement.len() as u64;
+        from = position + usize::try_from(hole.size_bytes).unwrap_or(usize::MAX);
+    }
+    copy(&map, from..map.len(), &output, &mut end)?;
+    output.sync()?;
+
+    remove_indexes(volume, partition, base)?;
+    let damaged = free_name(volume, format!("{path}{DAMAGED_SUFFIX}"))?;
+    volume.link_or_copy(&volume.root().join(&path), &damaged)?;
+    volume.open_file(&damaged)?.sync()?;
+
+    // ORDER: both files are synced before the new one gets the segment's name. The name always has a file: without one, the next call
+    // would not find the segment.
+    volume.rename(&repaired, &path)?;
+    volume.sync_directory(partition)
+}
+
+fn remove_indexes(volume: &Volume, partition: &str, base: i64) -> io::Result<()> {
+    for kind in [SegmentFile::Index, SegmentFile::TimeIndex] {
+        gate::remove_other_file(volume, &kind.path(partition, base))?;
     }
     Ok(())
 }

@@ -25,6 +25,19 @@ fn committed(fixture: &Fixture) -> (Arc<Log>, Vec<u64>) {
     (log, ends)
 }
 
+/// The log of [`committed`] after a crash.
+fn crashed(synced: bool) -> (Fixture, Vec<u64>) {
+    let mut fixture = Fixture::new();
+    let (log, ends) = committed(&fixture);
+    if synced {
+        log.flush().wait_blocking().unwrap();
+        fixture.dirs().housekeep();
+    }
+    drop(log);
+    fixture.crash();
+    (fixture, ends)
+}
+
 fn flip(fixture: &Fixture, position: u64) {
     let file = OpenOptions::new().read(true).write(true).open(fixture.file(LOG)).unwrap();
     let mut byte = [0];
@@ -91,14 +104,7 @@ fn log_that_ends_below_its_high_watermark_is_offline_until_damage_is_accepted() 
 #[test]
 fn valid_batches_after_a_flipped_bit_are_truncated_only_if_damage_is_accepted() {
     for synced in [false, true] {
-        let mut fixture = Fixture::new();
-        let (log, ends) = committed(&fixture);
-        if synced {
-            log.flush().wait_blocking().unwrap();
-            fixture.dirs().housekeep();
-        }
-        drop(log);
-        fixture.crash();
+        let (mut fixture, ends) = crashed(synced);
         // Flips a bit in the batch's offset, length, magic byte and record; synced batches are not read again.
         for place in [3, 11, 16, 70].into_iter().filter(|place| *place != 70 || !synced) {
             flip(&fixture, ends[4] + place);
@@ -124,14 +130,7 @@ fn valid_batches_after_a_flipped_bit_are_truncated_only_if_damage_is_accepted() 
 #[test]
 fn length_that_reaches_beyond_the_last_batch_does_not_hide_intact_batches() {
     for synced in [false, true] {
-        let mut fixture = Fixture::new();
-        let (log, ends) = committed(&fixture);
-        if synced {
-            log.flush().wait_blocking().unwrap();
-            fixture.dirs().housekeep();
-        }
-        drop(log);
-        fixture.crash();
+        let (mut fixture, ends) = crashed(synced);
         zero(&fixture, ends[9]);
         // This adds 256 bytes, more than the last batch has.
         flip(&fixture, ends[7] + 10);
@@ -141,6 +140,18 @@ fn length_that_reaches_beyond_the_last_batch_does_not_hide_intact_batches() {
         let is_found = matches!(error, Unusable::Corrupt { position, .. } if u64::from(position) == ends[7]);
         assert!(is_found, "{synced}: {error}");
     }
+}
+
+#[test]
+fn zeroed_batch_does_not_hide_the_committed_batches_after_it() {
+    let (mut fixture, ends) = crashed(false);
+    let mut bytes = fs::read(fixture.file(LOG)).unwrap();
+    bytes[ends[6] as usize..ends[7] as usize].fill(0);
+    fs::write(fixture.file(LOG), bytes).unwrap();
+
+    fixture.open();
+    let error = fixture.log(config()).ready().wait_blocking().unwrap_err();
+    assert!(matches!(error, Unusable::Corrupt { .. }), "{error}");
 }
 
 #[test]

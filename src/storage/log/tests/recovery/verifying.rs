@@ -204,9 +204,24 @@ fn repair_covers_a_last_batch_with_any_damage() {
 fn repair_covers_sealed_segments_that_are_cut_or_missing() {
     let mut fixture = Fixture::new();
     leave_log(&mut fixture, true);
-    change_segment(&fixture, 0, |bytes| bytes.truncate(bytes.len() / 2));
-    fs::remove_file(segment(&fixture, 4)).unwrap();
-    assert_eq!(lost_after_repair(&mut fixture), [1, 4, 5]);
+    change_segment(&fixture, 2, |bytes| bytes.truncate(bytes.len() / 2));
+    for base in [0, 6] {
+        fs::remove_file(segment(&fixture, base)).unwrap();
+    }
+    assert_eq!(lost_after_repair(&mut fixture), [0, 1, 3, 6, 7]);
+}
+
+#[test]
+fn repair_does_not_replace_segments_of_an_interrupted_swap_or_deletion() {
+    for (base, extension) in [(0, "log.swap"), (2, "log.swap"), (0, "log.deleted")] {
+        let mut fixture = Fixture::new();
+        leave_log(&mut fixture, false);
+        let path = segment(&fixture, base);
+        fs::rename(&path, path.with_extension(extension)).unwrap();
+
+        let volume = Volume::open(&fixture.path()).unwrap();
+        assert_eq!(repair::holes(&volume, "t-0").unwrap(), [], "{base}.{extension}");
+    }
 }
 
 #[test]
