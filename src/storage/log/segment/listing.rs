@@ -1,9 +1,12 @@
 //! Lists the files of a partition's directory.
 
 use std::io;
+use std::sync::Arc;
 
+use super::scan::{ScanOptions, map_file, scan};
 use crate::log::format::file_names::{CLEANED_SUFFIX, DELETED_SUFFIX, SWAP_SUFFIX, SegmentFile};
 use crate::sys::Volume;
+use crate::sys::files::small_file::if_present;
 
 /// Suffixes of files that an interrupted operation left behind.
 const LEFT_BEHIND: [&str; 4] = [DELETED_SUFFIX, CLEANED_SUFFIX, SWAP_SUFFIX, ".tmp"];
@@ -42,11 +45,26 @@ impl Listing {
         Ok(Some(listing))
     }
 
-    /// Whether the renamed file of a deleted segment before `offset` is still there.
-    pub fn has_deleted_before(&self, offset: i64) -> bool {
+    /// The offset up to which renamed files prove that the records before the first segment were deleted; 0 without such files.
+    pub fn end_of_deleted(
+        &self,
+        volume: &Arc<Volume>,
+        directory: &str,
+        may_have_gaps: bool,
+    ) -> io::Result<i64> {
+        let Some(&first) = self.bases.first() else { return Ok(0) };
         let deleted = self.left_behind.iter().filter_map(|name| name.strip_suffix(DELETED_SUFFIX));
-        let mut bases = deleted.filter_map(|name| SegmentFile::Log.base_offset(name));
-        bases.any(|base| base < offset)
+        let bases = deleted.filter_map(|name| SegmentFile::Log.base_offset(name));
+        let Some(last) = bases.filter(|base| *base < first).max() else { return Ok(0) };
+        if may_have_gaps {
+            // The batches of a compacted segment do not tell where it ended.
+            return Ok(first);
+        }
+
+        // The file is removed only when the checkpoint has the new start offset.
+        let path = format!("{}{DELETED_SUFFIX}", SegmentFile::Log.path(directory, last));
+        let Some(map) = if_present(map_file(volume, &path))? else { return Ok(0) };
+        Ok(scan(&map, ScanOptions::known(last), |_, _| {})?.end.offset.min(first))
     }
 
     pub fn has_unfinished_swap(&self) -> bool {

@@ -152,7 +152,8 @@ fn damaged_records(damaged: &[DamagedLog]) -> Option<Problem> {
     let problem = Message {
         fact: &format!("records of {} are damaged: {reason}", count_with_first(damaged.len(), "partition", first)),
         consequence: "they are not served, and are fetched again as soon as another replica is in sync",
-        repair: "without such a replica, stop the broker, and remove the damaged batches with `ketcd log repair`",
+        repair: "without such a replica, stop the broker, and remove the damaged batches with `ketcd log repair`. If the bucket has the \
+                 records, lower the topic's local.retention.ms instead",
     }
     .of(ProblemKind::DamagedRecords, damaged.len());
     Some(problem)

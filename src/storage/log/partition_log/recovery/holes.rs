@@ -46,7 +46,7 @@ pub fn holes(volume: &Arc<Volume>, partition: &str) -> io::Result<Vec<Hole>> {
     let recorded = if listing.has_unfinished_swap() { RecordedOffsets::default() } else { recorded };
     let bases = &listing.bases;
 
-    let mut holes = Vec::from_iter(missing_first_segments(&listing, recorded));
+    let mut holes = Vec::from_iter(missing_first_segments(volume, partition, &listing, recorded)?);
     let mut earlier = EarlierBatches::default();
     for (at, &base) in bases.iter().enumerate() {
         let next_base = bases.get(at + 1).copied();
@@ -62,18 +62,24 @@ pub fn holes(volume: &Arc<Volume>, partition: &str) -> io::Result<Vec<Hole>> {
 }
 
 /// The hole between the log start offset and the first segment.
-fn missing_first_segments(listing: &Listing, recorded: RecordedOffsets) -> Option<Hole> {
-    let first = *listing.bases.first()?;
-    let start = recorded.log_start;
-    // After a crash, the start offset in the checkpoint may be from before a deletion.
-    let is_start_known = recorded.recovery_point.is_some()
-        && recorded.is_log_start_certain
-        && !listing.has_deleted_before(first);
-    if !is_start_known || first <= start {
-        return None;
+fn missing_first_segments(
+    volume: &Arc<Volume>,
+    partition: &str,
+    listing: &Listing,
+    recorded: RecordedOffsets,
+) -> io::Result<Option<Hole>> {
+    let Some(&first) = listing.bases.first() else { return Ok(None) };
+    if recorded.recovery_point.is_none() || !recorded.is_log_start_certain {
+        return Ok(None);
     }
 
-    Some(Hole {
+    // After a crash, the start offset in the checkpoint may be from before a deletion.
+    let start = recorded.log_start.max(listing.end_of_deleted(volume, partition, recorded.is_compacted)?);
+    if first <= start {
+        return Ok(None);
+    }
+
+    Ok(Some(Hole {
         segment: offset(start),
         position: 0,
         size_bytes: 0,
@@ -81,7 +87,7 @@ fn missing_first_segments(listing: &Listing, recorded: RecordedOffsets) -> Optio
         to: offset(first),
         may_lose_marker: false,
         replacement: empty_batch(start, first, 0),
-    })
+    }))
 }
 
 /// What the checkpoints of the log directory say about the log.

@@ -239,11 +239,16 @@ fn recover(log: &Arc<Log>, accepts_damage: bool, has_readers: bool) -> Result<Op
 }
 
 /// Raises a start offset that was not on the disk yet when the segments before it were removed. Their renamed files are still there.
-fn raise_start_past_deleted(log: &Log, listing: &Listing) -> Result<(), Unusable> {
-    let Some(first) = listing.bases.first().copied() else { return Ok(()) };
-    if log.log_start_offset().get() < first && listing.has_deleted_before(first) {
-        log.store_offset(Checkpoint::LogStart, offset(first))?;
-        log.set_log_start(&Permit::UNUSED, first);
+fn raise_start_past_deleted(log: &Log, listing: &Listing) -> Result<(), FileError> {
+    let start = log.log_start_offset().get();
+    if listing.bases.first().is_none_or(|first| *first <= start) {
+        return Ok(());
+    }
+
+    let end = listing.end_of_deleted(&log.log_dir().volume, &log.directory(), log.may_have_gaps())?;
+    if start < end {
+        log.store_offset(Checkpoint::LogStart, offset(end))?;
+        log.set_log_start(&Permit::UNUSED, end);
     }
     Ok(())
 }

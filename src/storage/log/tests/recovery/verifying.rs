@@ -225,6 +225,21 @@ fn repair_does_not_replace_segments_of_an_interrupted_swap_or_deletion() {
 }
 
 #[test]
+fn missing_segment_after_a_deleted_one_does_not_count_as_deleted() {
+    let mut fixture = Fixture::new();
+    leave_log(&mut fixture, false);
+    let first = segment(&fixture, 0);
+    fs::rename(&first, first.with_extension("log.deleted")).unwrap();
+    fs::remove_file(segment(&fixture, 2)).unwrap();
+
+    fixture.open();
+    let log = fixture.log(small_segments());
+    log.ready().wait_blocking().unwrap();
+    assert_eq!(log.log_start_offset(), at(2));
+    assert!(is_damage(read_from(&log, 2).1));
+}
+
+#[test]
 fn scrub_finds_damage_and_truncation_removes_it() {
     for base in [0, 4] {
         let mut fixture = Fixture::new();
