@@ -152,8 +152,8 @@ fn damaged_records(damaged: &[DamagedLog]) -> Option<Problem> {
     let problem = Message {
         fact: &format!("records of {} are damaged: {reason}", count_with_first(damaged.len(), "partition", first)),
         consequence: "they are not served, and are fetched again as soon as another replica is in sync",
-        repair: "without such a replica, stop the broker, and remove the damaged batches with `ketcd log repair`. If the bucket has the \
-                 records, lower the topic's local.retention.ms instead",
+        repair: "without such a replica, first lower local.retention.ms if the topic is tiered. If the damage stays, stop the broker, and \
+                 remove the damaged batches with `ketcd log repair`",
     }
     .of(ProblemKind::DamagedRecords, damaged.len());
     Some(problem)
