@@ -38,13 +38,17 @@ fn take_within(input: &mut &[u8], bytes_max: u32) -> Option<u64> {
             *input = rest;
             Some(u64::from(first & 0x7f) | u64::from(*second) << 7)
         }
-        _ => take_long(input, bytes_max),
+        _ => {
+            let (value, rest) = split_long(input, bytes_max)?;
+            *input = rest;
+            Some(value)
+        }
     }
 }
 
-/// Kept apart, so that [`take_within`] is small enough to be inlined.
-#[inline(never)]
-fn take_long(input: &mut &[u8], bytes_max: u32) -> Option<u64> {
+/// Returns the number and the bytes after it. With a `&mut` to the slice, the callers could not keep it in registers.
+#[cold]
+fn split_long(input: &[u8], bytes_max: u32) -> Option<(u64, &[u8])> {
     let mut value = 0u64;
     for (place, &byte) in (0..bytes_max).zip(input.iter()) {
         let group = u64::from(byte & 0x7f);
@@ -54,8 +58,7 @@ fn take_long(input: &mut &[u8], bytes_max: u32) -> Option<u64> {
         }
         value |= group << (7 * place);
         if byte < 0x80 {
-            *input = input.get(place as usize + 1..)?;
-            return Some(value);
+            return Some((value, input.get(place as usize + 1..)?));
         }
     }
     None

@@ -171,6 +171,7 @@ struct Appender<'a> {
 
 impl Appender<'_> {
     /// With a `denial`, nothing is appended, and each partition gets that error.
+    #[inline]
     fn append_to_topic(&mut self, produced: ProducedTopic, denial: Option<&ApiError>) -> TopicAppend {
         let topic = self.find_writable_topic(&produced);
         let refused_batches = &self.context.connection.refused_batches;
