@@ -1,15 +1,18 @@
 //! Chosen histories, one for each way in which an accident could erase acknowledged records.
 
+use std::collections::BTreeSet;
+
 use harness::client::share_member::{ShareMember, lags};
 use harness::{client, eventually, eventually_blocking, pause, program, scenario};
 use kafka_protocol::messages::FindCoordinatorRequest;
 use ketcd::protocol::records::batch::BATCH_HEADER_BYTES;
+use serde_json::Value;
 
 use super::Operator;
 use super::accidents::FAULT_LASTS;
 use super::cases::under_running_brokers;
 use super::changes::{AGING, COMPACTED};
-use super::records::Topic;
+use super::records::{Topic, batch_of};
 use super::restores::{REFUSALS, Restore, RestoreMethod};
 
 /// Runs `history` on a cluster with the fixed topics, and checks the records afterwards.
@@ -21,6 +24,40 @@ fn run(history: impl AsyncFnOnce(&mut Operator)) {
         operator.repair().await;
         operator.check().await;
     });
+}
+
+/// The load writes to all topics, so each of them may have strays after brokers were killed: see [`reelect_successor_of_leader`].
+fn strays_of(operator: &Operator, topic: &str) -> Vec<Value> {
+    let strays = operator.attempt("topic strays -o json").json();
+    strays.as_array().unwrap().iter().filter(|stray| stray["topic"] == topic).cloned().collect()
+}
+
+/// Kills a leader with a record that no follower has. Its successor is killed too, and reelected before the old leader returns. That one
+/// cannot tell whether the successor has lost the record, and sets it aside.
+async fn reelect_successor_of_leader(operator: &mut Operator, topic: &str) {
+    let partition = operator.cluster.view(topic).await.partitions.remove(&0).unwrap();
+    let mut followers = partition.replicas;
+    followers.retain(|id| *id != partition.leader);
+    followers.iter().for_each(|id| operator.cluster.freeze(*id));
+
+    let request = client::produce_request(topic, 0, 1, Some(batch_of("unreplicated")));
+    let response = operator.cluster.at(partition.leader).peer().await.call_at(&request, 12).await.unwrap();
+    assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+
+    let successor = followers[0];
+    for _ in 0..2 {
+        operator.kill(&operator.cluster.running()).await;
+        operator.cluster.restart(successor).await;
+        operator
+            .cluster
+            .until(topic, "the successor leads", |view| view.partitions[&0].leader == successor)
+            .await;
+    }
+
+    operator.start_others().await;
+    for topic in operator.records.names(false) {
+        operator.cluster.until_in_sync(&topic).await;
+    }
 }
 
 #[test]
@@ -110,9 +147,9 @@ fn damaged_log_that_returns_after_an_unclean_election_keeps_its_intact_records()
         operator.start_others().await;
         operator.cluster.until_in_sync("single").await;
 
-        let strays = operator.attempt("topic strays -o json").json();
-        assert_eq!(strays.as_array().unwrap().len(), 2);
-        for stray in strays.as_array().unwrap() {
+        let strays = strays_of(operator, "single");
+        assert_eq!(strays.len(), 2, "{strays:?}");
+        for stray in strays {
             let dump = program::run(&["log", "dump", stray["directory"].as_str().unwrap(), "--records"]);
             assert!(dump.stdout.contains(&last), "{}{}", dump.stdout, dump.stderr);
             operator.run(&format!("topic delete --id={} --yes", stray["topic_id"].as_str().unwrap()));
@@ -136,6 +173,7 @@ fn log_that_was_replaced_after_an_unclean_election_is_set_aside() {
 #[test]
 fn records_that_were_set_aside_are_a_warning_until_they_expire() {
     run(async |operator| {
+        reelect_successor_of_leader(operator, COMPACTED).await;
         operator.elect_stale_replica(AGING).await;
         operator.start_others().await;
         let health = || operator.attempt("cluster health -o json");
@@ -145,9 +183,18 @@ fn records_that_were_set_aside_are_a_warning_until_they_expire() {
         operator.records.topics().remove(AGING);
         operator.run(&format!("config set --topic {AGING} retention.ms=1"));
         eventually_blocking("the strays expire", || {
-            operator.attempt("topic strays -o json").stdout.trim() == "[]"
+            let strays = strays_of(operator, AGING);
+            if strays.is_empty() { Ok(()) } else { Err(format!("{strays:?}")) }
         });
-        assert!(!health().stdout.contains("records_set_aside"));
+
+        // The strays of a topic that is only compacted stay until they are deleted.
+        assert!(health().stdout.contains("records_set_aside"));
+        let strays = strays_of(operator, COMPACTED);
+        assert!(!strays.is_empty());
+        for id in strays.iter().map(|stray| stray["topic_id"].as_str().unwrap()).collect::<BTreeSet<_>>() {
+            operator.run(&format!("topic delete --id={id} --yes"));
+        }
+        eventually_blocking("the warning ends", || !health().stdout.contains("records_set_aside"));
 
         let brokers = operator.cluster.brokers.values();
         assert!(

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
+use bytes::Bytes;
 use harness::client::{self, now_ms, produce_request};
 use harness::{Wait, eventually, pause};
 use ketcd::protocol::records::{BatchBuilder, NewRecord};
@@ -171,16 +172,20 @@ async fn load(topics: Weak<Mutex<Topics>>, brokers: Vec<String>) {
     }
 }
 
+/// A batch of one old record. Its value is also its key, so compaction removes none.
+pub fn batch_of(value: &str) -> Bytes {
+    let bytes = Some(value.as_bytes());
+    let mut batch = BatchBuilder::new();
+    batch.push(NewRecord { timestamp: now_ms() - AGE_MS, key: bytes, value: bytes, headers: &[] }).unwrap();
+    batch.build()
+}
+
 /// Writes one record with acks=all, and notes it if it is acknowledged.
 async fn write(topics: &Mutex<Topics>, leader: &str, topic: &str, partition: i32) -> Option<()> {
     let given_up = topics.lock().unwrap().get(topic)?.given_up;
     let value = uuid::Uuid::new_v4().to_string();
-    // Each record has its own key, so compaction removes none.
-    let bytes = Some(value.as_bytes());
-    let mut batch = BatchBuilder::new();
-    batch.push(NewRecord { timestamp: now_ms() - AGE_MS, key: bytes, value: bytes, headers: &[] }).unwrap();
 
-    let request = produce_request(topic, partition, -1, Some(batch.build()));
+    let request = produce_request(topic, partition, -1, Some(batch_of(&value)));
     let send = async { client::try_connect(leader).await?.call_at(&request, 12).await };
     let response = tokio::time::timeout(WRITE_LIMIT, send).await.ok()?.ok()?;
     let response =

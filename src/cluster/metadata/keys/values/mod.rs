@@ -361,8 +361,8 @@ pub struct PartitionImage {
     /// The leader epoch of the last election whose winner may have lacked acknowledged records, for followers that return late (rule F3).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unclean_epoch: Option<LeaderEpoch>,
-    /// The last leader epoch in which a leader succeeded itself with a new registration. It has written all that its followers have, so they
-    /// set aside what it lacks: its disk has lost that unnoticed (rule F3).
+    /// The last leader epoch in which a leader succeeded itself with a new registration. Its followers set aside what it lacks, because
+    /// its disk may have lost that unnoticed (rule F3).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reelected_epoch: Option<LeaderEpoch>,
     /// The generation of the topic's tier in which the partition is known to have a manifest. If its folder in the bucket is empty, that is
