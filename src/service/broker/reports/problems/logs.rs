@@ -158,3 +158,25 @@ fn damaged_records(damaged: &[DamagedLog]) -> Option<Problem> {
     .of(ProblemKind::DamagedRecords, damaged.len());
     Some(problem)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::{Offset, TopicPartition};
+
+    #[test]
+    fn damage_after_the_last_record_of_a_segment_is_named_by_one_offset() {
+        for (until, expected) in [(9, "t-0 from offset 7 to before 9"), (7, "t-0 at offset 7")] {
+            let damaged = DamagedLog {
+                partition: TopicPartition::from_directory_name("t-0").unwrap(),
+                segment: Offset::ZERO,
+                from: Offset::new(7).unwrap(),
+                until: Offset::new(until).unwrap(),
+                reason: "a checksum is wrong".into(),
+            };
+
+            let text = damaged_records(&[damaged]).unwrap().text;
+            assert!(text.contains(expected), "{text}");
+        }
+    }
+}
