@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::path::Path;
 
 use harness::program::run;
-use ketcd::protocol::records::batch::{ATTRIBUTE_CONTROL, ATTRIBUTE_TRANSACTIONAL};
+use ketcd::protocol::records::batch::{ATTRIBUTE_CONTROL, ATTRIBUTE_TRANSACTIONAL, LOG_OVERHEAD_BYTES};
 use ketcd::protocol::records::compression::Codec;
 use ketcd::protocol::records::{BatchBuilder, NewRecord};
 use tempfile::TempDir;
@@ -203,6 +203,43 @@ fn repair_tells_a_wrong_offset_from_a_gap_of_compaction() {
     // The intact offsets are 0, 8, 10 and 12.
     for (bases, lost) in [([0, 9, 10, 12], 2..10), ([0, 8, 9, 12], 10..12)] {
         assert_eq!(lost_by_repair(&[(0, &bases.map(|base| batch(base, Codec::None)))]), lost);
+    }
+}
+
+#[test]
+fn repair_covers_a_damaged_last_batch() {
+    let mut batches = [0, 2].map(|base| batch(base, Codec::None));
+    batches[1][70] ^= 1;
+    assert_eq!(lost_by_repair(&[(0, &batches)]), 2..4);
+}
+
+#[test]
+fn repair_does_not_take_the_value_of_a_damaged_record_for_batches() {
+    let value = [100, 102].map(|base| batch(base, Codec::None)).concat();
+    let mut builder = BatchBuilder::new().base_offset(2).leader_epoch(0);
+    builder
+        .push(NewRecord { timestamp: 1000, key: Some(&[0; 8]), value: Some(&value), headers: &[] })
+        .unwrap();
+    let mut batches = [batch(0, Codec::None), builder.build().to_vec(), batch(3, Codec::None)];
+    batches[1][70] ^= 1;
+
+    assert_eq!(lost_by_repair(&[(0, &batches)]), 2..3);
+    assert_eq!(lost_by_repair(&[(0, &batches[..2])]), 2..3);
+    assert_eq!(lost_by_repair(&[(0, &batches[..2]), (3, &batches[2..])]), 2..3);
+}
+
+#[test]
+fn repair_keeps_the_batches_that_a_damaged_length_covers() {
+    let intact = [0, 2, 4, 6].map(|base| batch(base, Codec::None));
+    let size = intact[0].len();
+
+    // The length leads to a later batch, to the end of the file, or into a batch.
+    for (surplus, flipped_bits) in [(size, 0), (2 * size, 0), (size + 1, 0), (size + 1, 1)] {
+        let mut batches = intact.clone();
+        let length = i32::try_from(size - LOG_OVERHEAD_BYTES + surplus).unwrap();
+        batches[1][8..LOG_OVERHEAD_BYTES].copy_from_slice(&length.to_be_bytes());
+        batches[1][70] ^= flipped_bits;
+        assert_eq!(lost_by_repair(&[(0, &batches)]), 2..4, "{surplus}");
     }
 }
 

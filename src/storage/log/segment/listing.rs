@@ -45,17 +45,22 @@ impl Listing {
         Ok(Some(listing))
     }
 
-    /// The offset up to which renamed files prove that the records before the first segment were deleted; 0 without such files.
-    pub fn end_of_deleted(
+    /// The log start offset. After a crash, the `recorded` one may be from before a deletion, which renamed files then prove.
+    pub fn log_start(
         &self,
         volume: &Arc<Volume>,
         directory: &str,
+        recorded: i64,
         may_have_gaps: bool,
     ) -> io::Result<i64> {
-        let Some(&first) = self.bases.first() else { return Ok(0) };
+        let Some(&first) = self.bases.first() else { return Ok(recorded) };
+        if first <= recorded {
+            return Ok(recorded);
+        }
+
         let deleted = self.left_behind.iter().filter_map(|name| name.strip_suffix(DELETED_SUFFIX));
         let bases = deleted.filter_map(|name| SegmentFile::Log.base_offset(name));
-        let Some(last) = bases.filter(|base| *base < first).max() else { return Ok(0) };
+        let Some(last) = bases.filter(|base| *base < first).max() else { return Ok(recorded) };
         if may_have_gaps {
             // The batches of a compacted segment do not tell where it ended.
             return Ok(first);
@@ -63,8 +68,8 @@ impl Listing {
 
         // The file is removed only when the checkpoint has the new start offset.
         let path = format!("{}{DELETED_SUFFIX}", SegmentFile::Log.path(directory, last));
-        let Some(map) = if_present(map_file(volume, &path))? else { return Ok(0) };
-        Ok(scan(&map, ScanOptions::known(last), |_, _| {})?.end.offset.min(first))
+        let Some(map) = if_present(map_file(volume, &path))? else { return Ok(recorded) };
+        Ok(scan(&map, ScanOptions::known(last), |_, _| {})?.end.offset.clamp(recorded, first))
     }
 
     pub fn has_unfinished_swap(&self) -> bool {

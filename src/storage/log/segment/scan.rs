@@ -209,7 +209,7 @@ pub(in crate::log) fn map_segment(
     map_file(volume, &SegmentFile::Log.path(directory, base_offset))
 }
 
-pub(super) fn map_file(volume: &Arc<Volume>, path: &str) -> io::Result<Map> {
+pub(in crate::log) fn map_file(volume: &Arc<Volume>, path: &str) -> io::Result<Map> {
     let file = volume.open_file(path)?;
     // Positions have 32 bits.
     file.map(usize::try_from(file.size()?).unwrap_or(usize::MAX).min(u32::MAX as usize))

@@ -163,8 +163,9 @@ impl Log {
         later: &[i64],
     ) -> io::Result<Result<(), Unusable>> {
         let was_synced = found.end.offset < self.recovery_point().get();
+        let end_check = self.check_end(found.end.offset);
         // Zeros are the normal end of a log, unless it is known to have had more records.
-        let is_at_bad_batch = found.stopped_by.is_some() || self.check_end(found.end.offset).is_err();
+        let is_at_bad_batch = found.stopped_by.is_some() || end_check.is_err();
         // A power failure may lose any page that was not synced. A process that dies loses none, so a bad batch that is not the last one
         // was damaged later.
         let is_damage = was_synced || (is_at_bad_batch && !self.log_dir().lost.pages);
@@ -175,6 +176,7 @@ impl Log {
                 reason: found.stopped_by.as_deref().unwrap_or("batches are missing").into(),
             }));
         }
+
         let end = offset(found.end.offset);
         if found.stopped_by.is_some()
             && !self.log_dir().lost.pages
@@ -182,7 +184,7 @@ impl Log {
         {
             return Ok(Err(Unusable::EndMissing { end, known: offset(known) }));
         }
-        Ok(self.check_end(found.end.offset))
+        Ok(end_check)
     }
 
     fn has_batches(&self, bases: &[i64]) -> io::Result<bool> {
@@ -262,8 +264,7 @@ pub(super) fn good_batch(
     least: i64,
 ) -> io::Result<Option<BatchHeader>> {
     *present = read_ahead(map, *present, (at + BATCH_HEADER_BYTES).min(map.len()))?;
-    let head = map.get(at..at + BATCH_HEADER_BYTES).unwrap_or_default();
-    let Ok(header) = BatchHeader::parse(head) else { return Ok(None) };
+    let Some(header) = header_at(map, at) else { return Ok(None) };
     let whole = at..at + header.size_bytes();
     if header.base_offset < least || whole.end > map.len() {
         return Ok(None);
@@ -272,10 +273,15 @@ pub(super) fn good_batch(
     Ok(header.verify_crc(map.get(whole).unwrap_or_default()).is_ok().then_some(header))
 }
 
+/// The header at `at`, if it can be parsed. Its batch may be damaged.
+pub(super) fn header_at(map: &Map, at: usize) -> Option<BatchHeader> {
+    BatchHeader::parse(map.get(at..at + BATCH_HEADER_BYTES)?).ok()
+}
+
 /// The byte range and the header of the batch at which a scan stopped; `None` if its header is not plausible.
 fn bad_batch(map: &Map, found: &Scan) -> Option<(Range<usize>, BatchHeader)> {
     let start = found.end.position as usize;
-    let header = BatchHeader::parse(map.get(start..start + BATCH_HEADER_BYTES)?).ok()?;
+    let header = header_at(map, start)?;
     let end = start + header.size_bytes();
     (header.base_offset == found.end.offset && end <= map.len()).then_some((start..end, header))
 }

@@ -5,7 +5,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::damage::{good_batch, next_good_batch};
+use super::damage::{good_batch, has_checksum_of, header_at, next_good_batch};
 use crate::log::format::empty::empty_batch;
 use crate::log::format::file_names::SegmentFile;
 use crate::log::format::offset;
@@ -43,7 +43,7 @@ pub fn holes(volume: &Arc<Volume>, partition: &str) -> io::Result<Vec<Hole>> {
     let recorded = RecordedOffsets::read(volume, partition)?;
     let listing = Listing::read(volume, partition)?.unwrap_or_default();
     // Until the broker has completed a swap, records that seem to be missing may be in the cleaned segment.
-    let recorded = if listing.has_unfinished_swap() { RecordedOffsets::default() } else { recorded };
+    let recorded = if listing.has_unfinished_swap() { None } else { recorded };
     let bases = &listing.bases;
 
     let mut holes = Vec::from_iter(missing_first_segments(volume, partition, &listing, recorded)?);
@@ -66,15 +66,15 @@ fn missing_first_segments(
     volume: &Arc<Volume>,
     partition: &str,
     listing: &Listing,
-    recorded: RecordedOffsets,
+    recorded: Option<RecordedOffsets>,
 ) -> io::Result<Option<Hole>> {
     let Some(&first) = listing.bases.first() else { return Ok(None) };
-    if recorded.recovery_point.is_none() || !recorded.is_log_start_certain {
+    let Some(recorded) = recorded else { return Ok(None) };
+    if !recorded.is_log_start_certain {
         return Ok(None);
     }
 
-    // After a crash, the start offset in the checkpoint may be from before a deletion.
-    let start = recorded.log_start.max(listing.end_of_deleted(volume, partition, recorded.is_compacted)?);
+    let start = listing.log_start(volume, partition, recorded.log_start, recorded.is_compacted)?;
     if first <= start {
         return Ok(None);
     }
@@ -91,32 +91,32 @@ fn missing_first_segments(
 }
 
 /// What the checkpoints of the log directory say about the log.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy)]
 struct RecordedOffsets {
     log_start: i64,
     is_log_start_certain: bool,
-    /// A batch ends here: the last one, after a clean shutdown. `None` if the checkpoints do not know the log.
-    recovery_point: Option<i64>,
+    /// A batch ends here: the last one, after a clean shutdown.
+    recovery_point: i64,
     is_compacted: bool,
 }
 
 impl RecordedOffsets {
-    fn read(volume: &Volume, partition: &str) -> io::Result<Self> {
-        let Some(partition) = TopicPartition::from_directory_name(partition) else {
-            return Ok(Self::default());
-        };
+    /// `None` if the checkpoints do not know the log, as for a copy of its directory.
+    fn read(volume: &Volume, partition: &str) -> io::Result<Option<Self>> {
+        let Some(partition) = TopicPartition::from_directory_name(partition) else { return Ok(None) };
         let checkpoints = OffsetCheckpoints::read(volume)?;
-        Ok(Self {
+
+        Ok(checkpoints.find(Checkpoint::RecoveryPoint, &partition).map(|recovery_point| Self {
             log_start: checkpoints.get(Checkpoint::LogStart, &partition),
             is_log_start_certain: checkpoints.log_starts_are_certain(),
-            recovery_point: checkpoints.find(Checkpoint::RecoveryPoint, &partition),
+            recovery_point,
             is_compacted: checkpoints.find(Checkpoint::Cleaner, &partition).is_some(),
-        })
+        }))
     }
 
     /// Whether neither compaction nor retention explains that `offsets` are missing.
     fn had_records(self, offsets: Range<i64>) -> bool {
-        self.recovery_point.is_some() && !self.is_compacted && offsets.start.max(self.log_start) < offsets.end
+        !self.is_compacted && offsets.start.max(self.log_start) < offsets.end
     }
 }
 
@@ -190,7 +190,7 @@ struct SegmentSearch {
     base: i64,
     /// `None` for the active segment.
     next_base: Option<i64>,
-    recorded: RecordedOffsets,
+    recorded: Option<RecordedOffsets>,
     aborted: Vec<AbortedTransaction>,
 }
 
@@ -209,7 +209,7 @@ impl SegmentSearch {
                 continue;
             }
 
-            let Some((good, header)) = next_good_batch(&self.map, at + 1, next)? else { break };
+            let Some((good, header)) = self.batch_after_damage(at, next)? else { break };
             holes.push(self.hole(at..good, next..header.base_offset, earlier)?);
             at = good;
             next = header.base_offset;
@@ -225,17 +225,49 @@ impl SegmentSearch {
         good_batch(&self.map, &mut self.present, at, least)
     }
 
+    /// The position and the header of the first intact batch after the damaged one at `at`.
+    fn batch_after_damage(&self, at: usize, least: i64) -> io::Result<Option<(usize, BatchHeader)>> {
+        let Some((found, header)) = next_good_batch(&self.map, at + 1, least)? else { return Ok(None) };
+        let Some(damaged) = header_at(&self.map, at) else { return Ok(Some((found, header))) };
+        let end = at + damaged.size_bytes();
+        if found >= end || end > self.map.len() || has_checksum_of(&self.map, at..found, &damaged)? {
+            return Ok(Some((found, header)));
+        }
+
+        // The value of a record may contain batches. They are skipped only if the length of the damaged batch leads to another batch or to the
+        // end of the file, because a wrong length would skip intact records.
+        self.map.populate(end..end + BATCH_HEADER_BYTES)?;
+        if end == self.map.len() || header_at(&self.map, end).is_some() {
+            return next_good_batch(&self.map, end, least);
+        }
+        Ok(Some((found, header)))
+    }
+
     /// The offsets that are lost after the last intact batch, which ends at the position `at` and the offset `next`. `None` if the segment ends
     /// as it should.
     fn lost_at_end(&self, at: usize, next: i64) -> Option<Range<i64>> {
         let Some(next_base) = self.next_base else {
             // Beyond the recovery point, the broker itself truncates what a crash has left.
-            let synced = self.recorded.recovery_point?;
-            return (next < synced).then_some(next..synced);
+            let end = self.recovery_point().or_else(|| self.end_of_last_batch(at, next))?;
+            return (next < end).then_some(next..end);
         };
 
         let has_other_bytes = at < self.map.len() && next <= next_base;
-        (has_other_bytes || self.recorded.had_records(next..next_base)).then_some(next..next_base)
+        let had_records = self.recorded.is_some_and(|recorded| recorded.had_records(next..next_base));
+        (has_other_bytes || had_records).then_some(next..next_base)
+    }
+
+    fn recovery_point(&self) -> Option<i64> {
+        self.recorded.map(|recorded| recorded.recovery_point)
+    }
+
+    /// The offset after a damaged batch that ends the file, if its header still tells it.
+    fn end_of_last_batch(&self, at: usize, first_offset: i64) -> Option<i64> {
+        let header = header_at(&self.map, at)?;
+        let offsets = i64::from(header.last_offset_delta) + 1;
+        let is_plausible =
+            at + header.size_bytes() == self.map.len() && offsets == i64::from(header.record_count);
+        is_plausible.then_some(first_offset.saturating_add(offsets))
     }
 
     /// No checksum covers a base offset. If the batch at `at` begins after `expected` and overlaps its successor, one of the two has a wrong
@@ -251,7 +283,7 @@ impl SegmentSearch {
         let Some(successor) = self.good_batch(after, least_end)? else {
             return Ok(match self.next_base {
                 Some(next_base) => next_base < header.next_offset(),
-                None => self.recorded.recovery_point == Some(least_end),
+                None => self.recovery_point() == Some(least_end),
             });
         };
         let overlap = header.next_offset() - successor.base_offset;

@@ -240,15 +240,11 @@ fn recover(log: &Arc<Log>, accepts_damage: bool, has_readers: bool) -> Result<Op
 
 /// Raises a start offset that was not on the disk yet when the segments before it were removed. Their renamed files are still there.
 fn raise_start_past_deleted(log: &Log, listing: &Listing) -> Result<(), FileError> {
-    let start = log.log_start_offset().get();
-    if listing.bases.first().is_none_or(|first| *first <= start) {
-        return Ok(());
-    }
-
-    let end = listing.end_of_deleted(&log.log_dir().volume, &log.directory(), log.may_have_gaps())?;
-    if start < end {
-        log.store_offset(Checkpoint::LogStart, offset(end))?;
-        log.set_log_start(&Permit::UNUSED, end);
+    let recorded = log.log_start_offset().get();
+    let start = listing.log_start(&log.log_dir().volume, &log.directory(), recorded, log.may_have_gaps())?;
+    if recorded < start {
+        log.store_offset(Checkpoint::LogStart, offset(start))?;
+        log.set_log_start(&Permit::UNUSED, start);
     }
     Ok(())
 }
@@ -371,6 +367,7 @@ fn scan_to_recover(map: &Map, options: ScanOptions, epochs: &mut Epochs) -> std:
 
     let end = found.end.position as usize;
     if let Some(last) = last
+        && last.next_offset() <= options.verify_from
         && end < map.len()
         && !has_checksum_of(map, end - last.size_bytes()..end, &last)?
     {

@@ -27,7 +27,7 @@ use crate::log::partition_log::writer_queue::WriterState;
 use crate::log::producers::transactions::decode_index;
 use crate::log::removal_reason::RemovalReason;
 use crate::log::segment::Segment;
-use crate::log::segment::scan::{ScanOptions, scan};
+use crate::log::segment::scan::{ScanOptions, map_file, scan};
 use crate::protocol::records::batch::BatchHeader;
 use crate::sys::files::small_file::if_present;
 use crate::types::Offset;
@@ -215,8 +215,7 @@ fn finish_swap(log: &Log, base: i64, names: &[String]) -> std::io::Result<()> {
     let directory = log.directory();
     let volume = &log.log_dir().volume;
     let path = format!("{}{SWAP_SUFFIX}", SegmentFile::Log.path(&directory, base));
-    let file = volume.open_file(&path)?;
-    let map = file.map(usize::try_from(file.size()?).unwrap_or(usize::MAX))?;
+    let map = map_file(volume, &path)?;
     let mut markers = HashSet::new();
     let note_marker = |header: &BatchHeader, _: &[u8]| {
         if header.is_control() && header.record_count > 0 {

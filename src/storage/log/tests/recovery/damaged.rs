@@ -61,10 +61,7 @@ fn missing(from: i64, to: i64) -> Missing {
 
 #[test]
 fn log_that_ends_below_its_high_watermark_is_offline_until_damage_is_accepted() {
-    let mut fixture = Fixture::new();
-    let (log, ends) = committed(&fixture);
-    drop(log);
-    fixture.crash();
+    let (mut fixture, ends) = crashed(false);
     zero(&fixture, ends[6]);
     // The missing end is still detected after another crash, and after a clean shutdown.
     for stop in [Fixture::crash as fn(&mut Fixture), Fixture::close, Fixture::crash] {
@@ -229,10 +226,7 @@ fn large_append_that_ended_with_a_page_is_no_damage() {
 
 #[test]
 fn hole_above_recovery_point_after_power_failure_is_a_missing_end() {
-    let mut fixture = Fixture::new();
-    let (log, ends) = committed(&fixture);
-    drop(log);
-    fixture.crash();
+    let (mut fixture, ends) = crashed(false);
     flip(&fixture, ends[4] + 70);
     // Another boot id: pages that were not synced may be lost.
     let marker = fixture.path().join("ketcd-run");
