@@ -93,7 +93,7 @@ fn print_next_steps(topics: &BTreeMap<Option<TopicId>, Vec<&StrayOfBroker>>) {
         match id {
             Some(id) if strays.iter().any(|stray| stray.log.set_aside_ms.is_some()) => {
                 message!(
-                    "set aside after an election, until the topic's retention has passed; to read them: ketcd topic adopt {id} --name NEW"
+                    "set aside after an election, for the topic's retention.ms if it deletes by age; to read them: ketcd topic adopt {id} --name NEW"
                 );
             }
             _ => missing += 1,
