@@ -3,7 +3,6 @@
 mod close;
 
 pub(in crate::log) mod damage;
-mod holes;
 pub(super) mod open;
 pub mod repair;
 pub(super) mod replay;

@@ -4,4 +4,5 @@ mod bad_files;
 mod damaged;
 mod interrupted;
 mod recovering;
+mod repairing;
 mod verifying;

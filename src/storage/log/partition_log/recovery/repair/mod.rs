@@ -3,10 +3,14 @@
 //! Replaces damaged batches by empty batches that cover their offsets, as compaction does (`DefaultRecordBatch`): every valid
 //! record keeps its offset, and readers skip the empty batches. Abort markers are restored from the transaction index.
 
+mod holes;
+mod order;
+mod runs;
+
 use std::io;
 use std::sync::Arc;
 
-pub use super::holes::{Hole, holes};
+pub use self::holes::{Hole, holes};
 use crate::log::format::file_names::SegmentFile;
 use crate::log::log_dir::gate;
 use crate::log::segment::scan::map_segment;

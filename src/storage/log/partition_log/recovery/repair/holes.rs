@@ -5,11 +5,13 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::damage::{good_batch, has_checksum_of, header_at, next_good_batch};
+use super::order::{LeaderEpochs, SegmentBounds};
+use super::runs::{self, Run};
 use crate::log::format::empty::empty_batch;
 use crate::log::format::file_names::SegmentFile;
 use crate::log::format::offset;
 use crate::log::log_dir::offset_checkpoints::{Checkpoint, OffsetCheckpoints};
+use crate::log::partition_log::recovery::damage::{header_at, next_good_batch};
 use crate::log::producers::transactions::{AbortedTransaction, decode_index};
 use crate::log::segment::listing::Listing;
 use crate::log::segment::scan::map_segment;
@@ -33,32 +35,54 @@ pub struct Hole {
     pub to: Offset,
     /// Whether a transaction was open that may have ended in the lost offsets, with a marker that cannot be restored.
     pub may_lose_marker: bool,
-    /// The batches that cover the lost offsets.
+    /// The batches that cover the lost offsets, or a header with a corrected leader epoch.
     pub(super) replacement: Vec<u8>,
 }
 
-/// Finds the damaged ranges of the log in the directory `partition` of a log directory. Reads the whole log.
+/// Finds the damaged ranges of the log in the directory `partition` of a log directory. Reads the whole log twice.
 pub fn holes(volume: &Arc<Volume>, partition: &str) -> io::Result<Vec<Hole>> {
     // ORDER: before the segments, which a running broker may extend during a dry run.
     let recorded = RecordedOffsets::read(volume, partition)?;
     let listing = Listing::read(volume, partition)?.unwrap_or_default();
     // Until the broker has completed a swap, records that seem to be missing may be in the cleaned segment.
     let recorded = if listing.has_unfinished_swap() { None } else { recorded };
-    let bases = &listing.bases;
+
+    let mut segments = Vec::new();
+    for (at, &base) in listing.bases.iter().enumerate() {
+        segments.push(SegmentSearch::read(
+            volume,
+            partition,
+            base,
+            listing.bases.get(at + 1).copied(),
+            recorded,
+        )?);
+    }
+    let wrong_epochs = offsets_with_wrong_epoch(volume, partition, &segments)?;
 
     let mut holes = Vec::from_iter(missing_first_segments(volume, partition, &listing, recorded)?);
     let mut earlier = EarlierBatches::default();
-    for (at, &base) in bases.iter().enumerate() {
-        let next_base = bases.get(at + 1).copied();
-        let index = volume.read(&SegmentFile::TxnIndex.path(partition, base))?.unwrap_or_default();
-        // Without an intact index no marker is restored, which `Hole::may_lose_marker` reports.
-        let aborted = decode_index(&index, base, next_base.unwrap_or(i64::MAX)).unwrap_or_default();
-
-        let map = map_segment(volume, partition, base)?;
-        let mut segment = SegmentSearch { map, present: 0, base, next_base, recorded, aborted };
-        holes.extend(segment.holes(&mut earlier)?);
+    for segment in segments {
+        let map = map_segment(volume, partition, segment.base)?;
+        holes.extend(segment.holes(&map, &wrong_epochs, &mut earlier)?);
     }
     Ok(holes)
+}
+
+/// This needs a pass of its own, because only the later segments may show that a leader epoch is too high.
+fn offsets_with_wrong_epoch(
+    volume: &Arc<Volume>,
+    partition: &str,
+    segments: &[SegmentSearch],
+) -> io::Result<Vec<Range<i64>>> {
+    let mut epochs = LeaderEpochs::default();
+    for segment in segments {
+        let map = map_segment(volume, partition, segment.base)?;
+        let mut present = 0;
+        for run in segment.intact_runs(&map)? {
+            run.for_each_batch(&map, &mut present, |_, header| epochs.add(&header))?;
+        }
+    }
+    Ok(epochs.out_of_order())
 }
 
 /// The hole between the log start offset and the first segment.
@@ -97,6 +121,7 @@ struct RecordedOffsets {
     is_log_start_certain: bool,
     /// A batch ends here: the last one, after a clean shutdown.
     recovery_point: i64,
+    high_watermark: i64,
     is_compacted: bool,
 }
 
@@ -110,6 +135,7 @@ impl RecordedOffsets {
             log_start: checkpoints.get(Checkpoint::LogStart, &partition),
             is_log_start_certain: checkpoints.log_starts_are_certain(),
             recovery_point,
+            high_watermark: checkpoints.get(Checkpoint::HighWatermark, &partition),
             is_compacted: checkpoints.find(Checkpoint::Cleaner, &partition).is_some(),
         }))
     }
@@ -132,7 +158,7 @@ struct EarlierBatches {
 
 impl EarlierBatches {
     fn add(&mut self, header: &BatchHeader) {
-        self.leader_epoch = header.partition_leader_epoch.max(0);
+        self.leader_epoch = header.partition_leader_epoch;
         self.timestamp = header.max_timestamp;
         if !header.is_transactional() {
             return;
@@ -184,9 +210,6 @@ impl EarlierBatches {
 }
 
 struct SegmentSearch {
-    map: Map,
-    /// The bytes before this position are in memory.
-    present: usize,
     base: i64,
     /// `None` for the active segment.
     next_base: Option<i64>,
@@ -195,106 +218,109 @@ struct SegmentSearch {
 }
 
 impl SegmentSearch {
-    fn holes(&mut self, earlier: &mut EarlierBatches) -> io::Result<Vec<Hole>> {
+    fn read(
+        volume: &Volume,
+        partition: &str,
+        base: i64,
+        next_base: Option<i64>,
+        recorded: Option<RecordedOffsets>,
+    ) -> io::Result<Self> {
+        let index = volume.read(&SegmentFile::TxnIndex.path(partition, base))?.unwrap_or_default();
+        // Without an intact index no marker is restored, which `Hole::may_lose_marker` reports.
+        let aborted = decode_index(&index, base, next_base.unwrap_or(i64::MAX)).unwrap_or_default();
+        Ok(Self { base, next_base, recorded, aborted })
+    }
+
+    /// The runs that the repair keeps.
+    fn intact_runs(&self, map: &Map) -> io::Result<Vec<Run>> {
+        let known_ends = match (self.next_base, self.recorded) {
+            (Some(next_base), _) => vec![next_base],
+            (None, Some(recorded)) => vec![recorded.recovery_point, recorded.high_watermark],
+            (None, None) => Vec::new(),
+        };
+        // The indexes store offsets relative to the base, in 31 bits.
+        let end = self.next_base.unwrap_or(self.base.saturating_add(1 << 31));
+
+        let bounds = SegmentBounds { offsets: self.base..end, known_ends, size_bytes: map.len() };
+        Ok(bounds.runs_in_order(runs::find(map)?))
+    }
+
+    fn holes(
+        &self,
+        map: &Map,
+        wrong_epochs: &[Range<i64>],
+        earlier: &mut EarlierBatches,
+    ) -> io::Result<Vec<Hole>> {
         let mut holes = Vec::new();
+        let mut present = 0;
         let mut at = 0;
         let mut next = self.base;
-        while at + BATCH_HEADER_BYTES <= self.map.len() {
-            if let Some(header) = self.good_batch(at, next)?
-                && !self.has_too_high_offset(at, &header, next)?
-            {
-                at += header.size_bytes();
-                next = header.next_offset();
-                earlier.add(&header);
-                continue;
+        for run in self.intact_runs(map)? {
+            if at < run.bytes.start || self.had_records(next..run.offsets.start) {
+                holes.push(self.hole(at..run.bytes.start, next..run.offsets.start, earlier)?);
             }
 
-            let Some((good, header)) = self.batch_after_damage(at, next)? else { break };
-            holes.push(self.hole(at..good, next..header.base_offset, earlier)?);
-            at = good;
-            next = header.base_offset;
+            run.for_each_batch(map, &mut present, |position, mut header| {
+                if wrong_epochs.iter().any(|offsets| offsets.contains(&header.base_offset)) {
+                    header.partition_leader_epoch = earlier.leader_epoch;
+                    holes.push(self.corrected_header(position, &header));
+                }
+                earlier.add(&header);
+            })?;
+            at = run.bytes.end;
+            next = run.offsets.end;
         }
 
-        if let Some(offsets) = self.lost_at_end(at, next) {
-            holes.push(self.hole(at..self.map.len(), offsets, earlier)?);
+        if let Some(offsets) = self.lost_at_end(map, at, next)? {
+            holes.push(self.hole(at..map.len(), offsets, earlier)?);
         }
         Ok(holes)
     }
 
-    fn good_batch(&mut self, at: usize, least: i64) -> io::Result<Option<BatchHeader>> {
-        good_batch(&self.map, &mut self.present, at, least)
-    }
-
-    /// The position and the header of the first intact batch after the damaged one at `at`.
-    fn batch_after_damage(&self, at: usize, least: i64) -> io::Result<Option<(usize, BatchHeader)>> {
-        let Some((found, header)) = next_good_batch(&self.map, at + 1, least)? else { return Ok(None) };
-        let Some(damaged) = header_at(&self.map, at) else { return Ok(Some((found, header))) };
-        let end = at + damaged.size_bytes();
-        if found >= end || end > self.map.len() || has_checksum_of(&self.map, at..found, &damaged)? {
-            return Ok(Some((found, header)));
-        }
-
-        // The value of a record may contain batches. They are skipped only if the length of the damaged batch leads to another batch or to the
-        // end of the file, because a wrong length would skip intact records.
-        self.map.populate(end..end + BATCH_HEADER_BYTES)?;
-        if end == self.map.len() || header_at(&self.map, end).is_some() {
-            return next_good_batch(&self.map, end, least);
-        }
-        Ok(Some((found, header)))
+    fn had_records(&self, offsets: Range<i64>) -> bool {
+        self.recorded.is_some_and(|recorded| recorded.had_records(offsets))
     }
 
     /// The offsets that are lost after the last intact batch, which ends at the position `at` and the offset `next`. `None` if the segment ends
     /// as it should.
-    fn lost_at_end(&self, at: usize, next: i64) -> Option<Range<i64>> {
+    fn lost_at_end(&self, map: &Map, at: usize, next: i64) -> io::Result<Option<Range<i64>>> {
         let Some(next_base) = self.next_base else {
-            // Beyond the recovery point, the broker itself truncates what a crash has left.
-            let end = self.recovery_point().or_else(|| self.end_of_last_batch(at, next))?;
-            return (next < end).then_some(next..end);
+            let end = self.end_of_log(map, at, next)?;
+            return Ok((next < end).then_some(next..end));
         };
 
-        let has_other_bytes = at < self.map.len() && next <= next_base;
-        let had_records = self.recorded.is_some_and(|recorded| recorded.had_records(next..next_base));
-        (has_other_bytes || had_records).then_some(next..next_base)
+        let has_other_bytes = at < map.len() && next <= next_base;
+        Ok((has_other_bytes || self.had_records(next..next_base)).then_some(next..next_base))
     }
 
-    fn recovery_point(&self) -> Option<i64> {
-        self.recorded.map(|recorded| recorded.recovery_point)
-    }
-
-    /// The offset after a damaged batch that ends the file, if its header still tells it.
-    fn end_of_last_batch(&self, at: usize, first_offset: i64) -> Option<i64> {
-        let header = header_at(&self.map, at)?;
-        let offsets = i64::from(header.last_offset_delta) + 1;
-        let is_plausible =
-            at + header.size_bytes() == self.map.len() && offsets == i64::from(header.record_count);
-        is_plausible.then_some(first_offset.saturating_add(offsets))
-    }
-
-    /// No checksum covers a base offset. If the batch at `at` begins after `expected` and overlaps its successor, one of the two has a wrong
-    /// one. Compaction leaves gaps too, so this batch counts as damaged only if it fills the gap exactly, or its successor does not fit after it.
-    fn has_too_high_offset(&mut self, at: usize, header: &BatchHeader, expected: i64) -> io::Result<bool> {
-        let gap = header.base_offset - expected;
-        if gap == 0 {
-            return Ok(false);
+    /// The end offset that the repair gives to the log. Beyond the recovery point, the broker itself truncates what a crash has left, unless
+    /// it finds a good batch there.
+    fn end_of_log(&self, map: &Map, at: usize, next: i64) -> io::Result<i64> {
+        if let Some(recorded) = self.recorded
+            && next < recorded.recovery_point
+        {
+            return Ok(recorded.recovery_point);
         }
 
-        let after = at + header.size_bytes();
-        let least_end = header.next_offset() - gap;
-        let Some(successor) = self.good_batch(after, least_end)? else {
-            return Ok(match self.next_base {
-                Some(next_base) => next_base < header.next_offset(),
-                None => self.recovery_point() == Some(least_end),
-            });
-        };
-        let overlap = header.next_offset() - successor.base_offset;
-        if overlap <= 0 {
-            return Ok(false);
+        let has_good_batch = next_good_batch(map, at, next)?.is_some();
+        let damaged = header_at(map, at).filter(|header| header.last_offset_delta == header.record_count - 1);
+        let ends_file = damaged.is_some_and(|header| at + header.size_bytes() == map.len());
+        if has_good_batch || (ends_file && self.recorded.is_none()) {
+            return Ok(next.saturating_add(damaged.map_or(1, |header| header.record_count.into())));
         }
+        Ok(next)
+    }
 
-        let third = self.good_batch(after + successor.size_bytes(), successor.next_offset())?;
-        let limit = third.map(|third| third.base_offset).or(self.next_base);
-        let successor_fits = limit.is_none_or(|limit| overlap <= limit - successor.next_offset());
-        Ok(overlap == gap || !successor_fits)
+    fn corrected_header(&self, position: usize, header: &BatchHeader) -> Hole {
+        Hole {
+            segment: offset(self.base),
+            position: position as u64,
+            size_bytes: BATCH_HEADER_BYTES as u64,
+            from: offset(header.base_offset),
+            to: offset(header.base_offset),
+            may_lose_marker: false,
+            replacement: header.to_bytes().to_vec(),
+        }
     }
 
     fn hole(
