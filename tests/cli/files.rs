@@ -201,7 +201,7 @@ fn repair_removes_the_batch_with_a_wrong_offset_and_keeps_the_others() {
 #[test]
 fn repair_tells_a_wrong_offset_from_a_gap_of_compaction() {
     // The intact offsets are 0, 8, 10 and 12.
-    for (bases, lost) in [([0, 9, 10, 12], 2..10), ([0, 8, 9, 12], 10..12)] {
+    for (bases, lost) in [([0, 9, 10, 12], 2..10), ([0, 8, 9, 12], 10..12), ([0, 8, 6, 12], 10..12)] {
         assert_eq!(lost_by_repair(&[(0, &bases.map(|base| batch(base, Codec::None)))]), lost);
     }
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use ketcd_base::{debug, info, warn};
 
-use super::damage::has_checksum_of;
+use super::damage::{good_batch, has_checksum_of};
 use super::replay::{load_producers, remove_snapshots};
 use super::sealed::{remove_foreign_batches, sealed_before};
 use super::swap;
@@ -356,22 +356,36 @@ fn recover_segments(
 
 /// Finds the end of the good batches, and adds their leader epochs to `epochs`.
 ///
-/// Synced batches are not verified, but the header of the next batch confirms their length. The last one needs its checksum for that: a
-/// damaged length may lead into the zeros after the log, beyond intact batches.
+/// The header of the next batch confirms the length and the offset of a batch. The last one has no such confirmation.
 fn scan_to_recover(map: &Map, options: ScanOptions, epochs: &mut Epochs) -> std::io::Result<Scan> {
-    let mut last = None;
+    let mut last: Option<BatchHeader> = None;
+    let mut end_before_last = options.base_offset;
     let found = scan(map, options, |header, _| {
         epochs.assign(header.partition_leader_epoch, header.base_offset);
-        last = Some(*header);
+        if let Some(previous) = last.replace(*header) {
+            end_before_last = previous.next_offset();
+        }
     })?;
 
     let end = found.end.position as usize;
-    if let Some(last) = last
-        && last.next_offset() <= options.verify_from
-        && end < map.len()
-        && !has_checksum_of(map, end - last.size_bytes()..end, &last)?
-    {
+    let Some(last) = last else { return Ok(found) };
+    if end == map.len() {
+        return Ok(found);
+    }
+
+    // The scan does not verify synced batches, and a damaged length may lead into the zeros after the log, beyond intact batches.
+    let is_synced = last.next_offset() <= options.verify_from;
+    if is_synced && !has_checksum_of(map, end - last.size_bytes()..end, &last)? {
         return scan(map, ScanOptions { verify_from: last.base_offset, ..options }, |_, _| {});
+    }
+
+    // An offset that is too high looks like a gap of compaction, and the intact batches after it like an incomplete write.
+    let mut present = end;
+    if end_before_last < last.base_offset
+        && let Some(next) = good_batch(map, &mut present, end, end_before_last)?
+        && next.base_offset < last.next_offset()
+    {
+        return scan(map, ScanOptions { end_offset: end_before_last, ..options }, |_, _| {});
     }
     Ok(found)
 }

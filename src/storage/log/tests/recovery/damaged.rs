@@ -3,6 +3,7 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use crate::config::TopicConfig;
 use crate::log::partition_log::recovery::damage::STORED_LAST;
 use crate::log::partition_log::recovery::repair;
 use crate::log::testing::*;
@@ -137,6 +138,34 @@ fn length_that_reaches_beyond_the_last_batch_does_not_hide_intact_batches() {
         let is_found = matches!(error, Unusable::Corrupt { position, .. } if u64::from(position) == ends[7]);
         assert!(is_found, "{synced}: {error}");
     }
+}
+
+#[test]
+fn too_high_offset_in_a_compacted_log_does_not_hide_the_batches_after_it() {
+    for synced in [false, true] {
+        let (mut fixture, ends) = crashed(synced);
+        flip(&fixture, ends[4] + 6);
+
+        fixture.open();
+        let log = fixture.log(TopicConfig { cleanup_compact: true, ..config() });
+        let error = log.ready().wait_blocking().unwrap_err();
+        assert!(matches!(error, Unusable::Corrupt { .. }), "{synced}: {error}");
+        assert_eq!(log.accept_damage(None).wait_blocking().unwrap(), Some(missing(5, 10)));
+    }
+}
+
+#[test]
+fn repair_removes_a_last_batch_with_a_wrong_offset_from_a_log_that_was_never_synced() {
+    let (mut fixture, ends) = crashed(false);
+    flip(&fixture, ends[8] + 6);
+
+    let volume = crate::sys::Volume::open(&fixture.path()).unwrap();
+    repair::repair_holes(&volume, "t-0", &repair::holes(&volume, "t-0").unwrap()).unwrap();
+
+    fixture.open();
+    let log = fixture.log(config());
+    log.ready().wait_blocking().unwrap();
+    assert_eq!((log.log_end_offset(), values(&log).len()), (at(10), 9));
 }
 
 #[test]

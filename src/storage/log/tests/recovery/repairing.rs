@@ -131,6 +131,16 @@ fn adjacent_damaged_batches_cost_no_others() {
 }
 
 #[test]
+fn intact_batch_between_a_wrong_offset_and_a_wrong_checksum_is_kept() {
+    let files = Files::new(log_of(b"value", Codec::None), &[0], BATCHES);
+    let lost = files.lost_after(|batches| {
+        batches[2][7] ^= 1;
+        batches[4][70] ^= 1;
+    });
+    assert_eq!(lost, [2, 4]);
+}
+
+#[test]
 fn batches_in_a_record_whose_beginning_is_destroyed_replace_no_others() {
     for inner in [0..30, 4..30, 100..130] {
         let files = Files::new(log_of_segments(inner), &[0], BATCHES);

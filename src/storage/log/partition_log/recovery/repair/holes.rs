@@ -131,10 +131,16 @@ impl RecordedOffsets {
         let Some(partition) = TopicPartition::from_directory_name(partition) else { return Ok(None) };
         let checkpoints = OffsetCheckpoints::read(volume)?;
 
-        Ok(checkpoints.find(Checkpoint::RecoveryPoint, &partition).map(|recovery_point| Self {
+        // A log that was never synced has only a high watermark.
+        let ends = [Checkpoint::RecoveryPoint, Checkpoint::HighWatermark];
+        if ends.into_iter().all(|kind| checkpoints.find(kind, &partition).is_none()) {
+            return Ok(None);
+        }
+
+        Ok(Some(Self {
             log_start: checkpoints.get(Checkpoint::LogStart, &partition),
             is_log_start_certain: checkpoints.log_starts_are_certain(),
-            recovery_point,
+            recovery_point: checkpoints.get(Checkpoint::RecoveryPoint, &partition),
             high_watermark: checkpoints.get(Checkpoint::HighWatermark, &partition),
             is_compacted: checkpoints.find(Checkpoint::Cleaner, &partition).is_some(),
         }))
@@ -302,7 +308,7 @@ impl SegmentSearch {
             return Ok(recorded.recovery_point);
         }
 
-        let has_good_batch = next_good_batch(map, at, next)?.is_some();
+        let has_good_batch = next_good_batch(map, at, self.base)?.is_some();
         let damaged = header_at(map, at).filter(|header| header.last_offset_delta == header.record_count - 1);
         let ends_file = damaged.is_some_and(|header| at + header.size_bytes() == map.len());
         if has_good_batch || (ends_file && self.recorded.is_none()) {

@@ -7,8 +7,19 @@ use std::ops::Range;
 use super::runs::Run;
 use crate::protocol::records::batch::BatchHeader;
 
+/// The weight of a batch. It is higher than any [`Doubt`], which only decides between equally many batches.
+const BATCH: u64 = 16;
 /// The weight of a run that its segment confirms. No segment has so many batches.
-const CONFIRMED: u64 = 1 << 32;
+const CONFIRMED: u64 = BATCH << 32;
+
+/// How likely it is that a run has the wrong offsets, if it overlaps a neighbour.
+enum Doubt {
+    /// It has several batches, or its neighbours leave no room for it.
+    None,
+    FitsBetweenNeighbours,
+    FitsAndOverlapsPrevious,
+    FitsExactly,
+}
 
 /// What is known about a segment without its batches.
 pub(super) struct SegmentBounds {
@@ -23,12 +34,19 @@ impl SegmentBounds {
     /// The runs whose offsets are right.
     pub fn runs_in_order(&self, runs: Vec<Run>) -> Vec<Run> {
         let candidates = runs.iter().enumerate().filter_map(|(index, run)| {
-            let weight = if self.confirms(run) {
-                CONFIRMED + u64::from(run.batches)
-            } else if self.contains(run) && !self.is_displaced(run, index, &runs) {
-                u64::from(run.batches)
-            } else {
+            let is_confirmed = self.confirms(run);
+            let previous = index.checked_sub(1).and_then(|index| runs.get(index));
+            let next = runs.get(index + 1);
+            let is_wrong = !self.contains(run) || (next.is_none() && self.misses_known_end(run, previous));
+            if is_wrong && !is_confirmed {
                 return None;
+            }
+
+            let weight = u64::from(run.batches) * BATCH;
+            let weight = if is_confirmed {
+                weight + CONFIRMED
+            } else {
+                weight - self.doubt(run, previous, next) as u64
             };
             Some(Candidate { index, values: run.offsets.clone(), weight })
         });
@@ -56,20 +74,35 @@ impl SegmentBounds {
         if run.batches == 1 { ends_file && has_known_end } else { ends_file || has_known_end }
     }
 
-    /// Whether the run is one batch that would fill the offsets between its neighbours exactly, but has others.
-    fn is_displaced(&self, run: &Run, index: usize, runs: &[Run]) -> bool {
-        let previous = index.checked_sub(1).and_then(|index| runs.get(index));
-        let position = previous.map_or(0, |previous| previous.bytes.end);
-        let start = previous.map_or(self.offsets.start, |previous| previous.offsets.end);
-        if run.batches > 1 || run.bytes.start != position {
-            return false;
-        }
+    /// Whether the last run is one batch that would have a known end only without the gap before it.
+    fn misses_known_end(&self, run: &Run, previous: Option<&Run>) -> bool {
+        run.batches == 1
+            && run.directly_follows(previous)
+            && self.known_ends.contains(&self.end_without_gap(run, previous))
+            && !self.known_ends.contains(&run.offsets.end)
+    }
 
-        let end = start.saturating_add(run.offsets.end - run.offsets.start);
-        match runs.get(index + 1) {
-            Some(next) => next.offsets.start == end,
-            None => self.known_ends.contains(&end) && !self.known_ends.contains(&run.offsets.end),
+    fn doubt(&self, run: &Run, previous: Option<&Run>, next: Option<&Run>) -> Doubt {
+        let end = self.end_without_gap(run, previous);
+        let limit = next.map_or(self.offsets.end, |next| next.offsets.start);
+        let touches_both =
+            run.directly_follows(previous) && next.is_none_or(|next| next.directly_follows(Some(run)));
+
+        if run.batches > 1 || end > limit {
+            Doubt::None
+        } else if end == limit && touches_both {
+            Doubt::FitsExactly
+        } else if run.offsets.end < end {
+            Doubt::FitsAndOverlapsPrevious
+        } else {
+            Doubt::FitsBetweenNeighbours
         }
+    }
+
+    /// Where the run would end if it began at the end of the previous one.
+    fn end_without_gap(&self, run: &Run, previous: Option<&Run>) -> i64 {
+        let start = previous.map_or(self.offsets.start, |previous| previous.offsets.end);
+        start.saturating_add(run.offsets.end - run.offsets.start)
     }
 }
 

@@ -52,6 +52,11 @@ pub(super) fn find(map: &Map) -> io::Result<Vec<Run>> {
 }
 
 impl Run {
+    /// Whether no bytes are between it and the `previous` run, or the beginning of the file.
+    pub fn directly_follows(&self, previous: Option<&Self>) -> bool {
+        self.bytes.start == previous.map_or(0, |previous| previous.bytes.end)
+    }
+
     /// Calls `visit` with the position and the header of each batch. The bytes before `present` are in memory.
     pub fn for_each_batch(
         &self,
