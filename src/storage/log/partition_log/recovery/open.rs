@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use ketcd_base::{debug, info, warn};
 
-use super::damage::{good_batch, has_checksum_of};
+use super::damage::{has_checksum_of, next_good_batch};
 use super::replay::{load_producers, remove_snapshots};
 use super::sealed::{remove_foreign_batches, sealed_before};
 use super::swap;
@@ -130,7 +130,7 @@ fn open_clean(log: &Arc<Log>, active_base: i64, position: u32) -> std::io::Resul
     let file = volume.open_to_change(&SegmentFile::Log.path(&directory, active_base))?;
     let size = file.size()?;
     let end_offset = log.log_end_offset().get();
-    if size < u64::from(position) {
+    if size != u64::from(position) {
         return Ok(None);
     }
     let map = file.map(position as usize)?;
@@ -380,9 +380,8 @@ fn scan_to_recover(map: &Map, options: ScanOptions, epochs: &mut Epochs) -> std:
     }
 
     // An offset that is too high looks like a gap of compaction, and the intact batches after it like an incomplete write.
-    let mut present = end;
     if end_before_last < last.base_offset
-        && let Some(next) = good_batch(map, &mut present, end, end_before_last)?
+        && let Some((_, next)) = next_good_batch(map, end, end_before_last)?
         && next.base_offset < last.next_offset()
     {
         return scan(map, ScanOptions { end_offset: end_before_last, ..options }, |_, _| {});

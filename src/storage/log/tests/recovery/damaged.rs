@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::config::TopicConfig;
+use crate::log::format::empty::empty_batch;
 use crate::log::partition_log::recovery::damage::STORED_LAST;
 use crate::log::partition_log::recovery::repair;
 use crate::log::testing::*;
@@ -142,9 +143,12 @@ fn length_that_reaches_beyond_the_last_batch_does_not_hide_intact_batches() {
 
 #[test]
 fn too_high_offset_in_a_compacted_log_does_not_hide_the_batches_after_it() {
-    for synced in [false, true] {
+    for (synced, is_next_damaged) in [(false, false), (true, false), (false, true)] {
         let (mut fixture, ends) = crashed(synced);
         flip(&fixture, ends[4] + 6);
+        if is_next_damaged {
+            flip(&fixture, ends[5] + 70);
+        }
 
         fixture.open();
         let log = fixture.log(TopicConfig { cleanup_compact: true, ..config() });
@@ -166,6 +170,33 @@ fn repair_removes_a_last_batch_with_a_wrong_offset_from_a_log_that_was_never_syn
     let log = fixture.log(config());
     log.ready().wait_blocking().unwrap();
     assert_eq!((log.log_end_offset(), values(&log).len()), (at(10), 9));
+}
+
+#[test]
+fn repair_leaves_a_last_offset_that_the_broker_has_accepted_as_a_gap() {
+    for byte in [1, 6] {
+        let (mut fixture, ends) = crashed(false);
+        flip(&fixture, ends[8] + byte);
+        fixture.open();
+        fixture.log(TopicConfig { cleanup_compact: true, ..config() }).ready().wait_blocking().unwrap();
+        fixture.close();
+
+        let volume = crate::sys::Volume::open(&fixture.path()).unwrap();
+        assert_eq!(repair::holes(&volume, "t-0").unwrap(), [], "{byte}");
+    }
+}
+
+#[test]
+fn segment_that_has_grown_since_a_clean_shutdown_is_not_overwritten() {
+    let mut fixture = Fixture::new();
+    let (log, ends) = committed(&fixture);
+    drop(log);
+    fixture.close();
+    let file = OpenOptions::new().write(true).open(fixture.file(LOG)).unwrap();
+    file.write_all_at(&empty_batch(10, 12, 0), ends[9]).unwrap();
+
+    fixture.open();
+    assert_eq!(append_ok(&fixture.log(config()), batch(NOW, &[b"new"])).first_offset, at(12));
 }
 
 #[test]

@@ -49,13 +49,8 @@ pub fn holes(volume: &Arc<Volume>, partition: &str) -> io::Result<Vec<Hole>> {
 
     let mut segments = Vec::new();
     for (at, &base) in listing.bases.iter().enumerate() {
-        segments.push(SegmentSearch::read(
-            volume,
-            partition,
-            base,
-            listing.bases.get(at + 1).copied(),
-            recorded,
-        )?);
+        let next_base = listing.bases.get(at + 1).copied();
+        segments.push(SegmentSearch::read(volume, partition, base, next_base, recorded)?);
     }
     let wrong_epochs = offsets_with_wrong_epoch(volume, partition, &segments)?;
 
@@ -244,8 +239,9 @@ impl SegmentSearch {
             (None, Some(recorded)) => vec![recorded.recovery_point, recorded.high_watermark],
             (None, None) => Vec::new(),
         };
-        // The indexes store offsets relative to the base, in 31 bits.
-        let end = self.next_base.unwrap_or(self.base.saturating_add(1 << 31));
+        // The indexes store offsets relative to the base, in 31 bits. But a broker may have accepted a higher one as a gap of compaction.
+        let highest = known_ends.iter().copied().fold(self.base.saturating_add(1 << 31), i64::max);
+        let end = self.next_base.unwrap_or(highest);
 
         let bounds = SegmentBounds { offsets: self.base..end, known_ends, size_bytes: map.len() };
         Ok(bounds.runs_in_order(runs::find(map)?))
@@ -262,7 +258,7 @@ impl SegmentSearch {
         let mut at = 0;
         let mut next = self.base;
         for run in self.intact_runs(map)? {
-            if at < run.bytes.start || self.had_records(next..run.offsets.start) {
+            if at < run.bytes.start {
                 holes.push(self.hole(at..run.bytes.start, next..run.offsets.start, earlier)?);
             }
 
