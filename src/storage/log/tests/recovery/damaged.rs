@@ -173,7 +173,7 @@ fn repair_removes_a_last_batch_with_a_wrong_offset_from_a_log_that_was_never_syn
 }
 
 #[test]
-fn repair_leaves_a_last_offset_that_the_broker_has_accepted_as_a_gap() {
+fn repair_keeps_a_last_batch_whose_offset_the_broker_has_accepted_as_a_gap() {
     for byte in [1, 6] {
         let (mut fixture, ends) = crashed(false);
         flip(&fixture, ends[8] + byte);
@@ -182,6 +182,9 @@ fn repair_leaves_a_last_offset_that_the_broker_has_accepted_as_a_gap() {
         fixture.close();
 
         let volume = crate::sys::Volume::open(&fixture.path()).unwrap();
+        let holes = repair::holes(&volume, "t-0").unwrap();
+        assert!(holes.iter().all(|hole| hole.size_bytes == 0), "{holes:?}");
+        repair::repair_holes(&volume, "t-0", &holes).unwrap();
         assert_eq!(repair::holes(&volume, "t-0").unwrap(), [], "{byte}");
     }
 }

@@ -141,6 +141,12 @@ fn intact_batch_between_a_wrong_offset_and_a_wrong_checksum_is_kept() {
 }
 
 #[test]
+fn missing_batch_between_intact_ones_is_covered() {
+    let files = Files::new(log_of(b"value", Codec::None), &[0], BATCHES);
+    assert_eq!(files.lost_after(|batches| batches[3].clear()), [3]);
+}
+
+#[test]
 fn batches_in_a_record_whose_beginning_is_destroyed_replace_no_others() {
     for inner in [0..30, 4..30, 100..130] {
         let files = Files::new(log_of_segments(inner), &[0], BATCHES);

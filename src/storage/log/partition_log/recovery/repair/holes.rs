@@ -258,7 +258,9 @@ impl SegmentSearch {
         let mut at = 0;
         let mut next = self.base;
         for run in self.intact_runs(map)? {
-            if at < run.bytes.start {
+            // One empty batch covers all that a segment can have lost. A larger gap comes from a wrong offset.
+            let is_plausible_gap = run.offsets.start - next <= i64::from(i32::MAX);
+            if at < run.bytes.start || (is_plausible_gap && self.had_records(next..run.offsets.start)) {
                 holes.push(self.hole(at..run.bytes.start, next..run.offsets.start, earlier)?);
             }
 
