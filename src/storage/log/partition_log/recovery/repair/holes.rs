@@ -63,7 +63,8 @@ pub fn holes(volume: &Arc<Volume>, partition: &str) -> io::Result<Vec<Hole>> {
     Ok(holes)
 }
 
-/// This needs a pass of its own, because only the later segments may show that a leader epoch is too high.
+/// This needs a pass of its own, because only the later segments may show that a leader epoch is too high. The runs are not kept for the
+/// second pass: a compacted log can have one for each batch.
 fn offsets_with_wrong_epoch(
     volume: &Arc<Volume>,
     partition: &str,

@@ -9,7 +9,8 @@ use crate::protocol::records::batch::BatchHeader;
 
 /// The weight of a batch. It is higher than any [`Doubt`], which only decides between equally many batches.
 const BATCH: u64 = 16;
-/// The weight of a run that its segment confirms. No segment has so many batches.
+/// The extra weight of batches that begin at the base offset of their segment, or reach its end. It is more than all batches of a segment
+/// weigh together, so the repair prefers them to any others with the same offsets.
 const CONFIRMED: u64 = BATCH << 32;
 
 /// How likely it is that a run has the wrong offsets, if it overlaps a neighbour.
