@@ -16,5 +16,4 @@ mod metadata;
 mod metadata_broker;
 mod released;
 mod server;
-mod tidy;
 mod torture;

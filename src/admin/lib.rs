@@ -9,4 +9,3 @@ pub mod admin;
 use ketcd_base::{client, config, protocol, security, types};
 use ketcd_cluster::metadata;
 use ketcd_coordination::coordinator;
-use ketcd_service::{broker, handlers};

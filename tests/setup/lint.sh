@@ -1,11 +1,16 @@
 #!/usr/bin/env bash
-# `make lint`: the format, clippy, links in doc comments, and unused dependencies.
+# `make lint`: the format, the structure, clippy, links in doc comments, and unused dependencies.
 # shellcheck source=tests/setup/lib.sh
 . "$(dirname "$0")/lib.sh"
 cd "$repository" || exit
 cargo=${CARGO:-cargo}
 
 "$cargo" fmt --all --check
+
+# A build directory of its own lets this run beside the tests.
+export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-target}/lint
+
+"$cargo" test --locked --quiet --package tidy
 
 # The compiler finds the unused dependencies of a library (`unused_crate_dependencies`), but not those of its tests.
 check_dev_dependencies() {
@@ -18,18 +23,18 @@ check_dev_dependencies() {
             { echo "$package does not use its dev-dependency $crate" >&2; exit 1; }
     done
 }
-check_dev_dependencies ketcd tests benches
+check_dev_dependencies ketcd tests benches --exclude-dir=micro
+check_dev_dependencies micro benches/micro
 for manifest in src/*/Cargo.toml; do
     folder=$(dirname "$manifest")
     check_dev_dependencies "ketcd-${folder#src/}" "$folder"
 done
 
-# A build directory of its own lets this run beside the tests.
-clippy() { "$cargo" clippy --locked --target-dir "${CARGO_TARGET_DIR:-target}/lint" --workspace "$@" -- -D warnings; }
+# The feature only adds code.
+clippy() { "$cargo" clippy --locked --workspace --features seeded-bugs "$@" -- -D warnings; }
 clippy --lib --bins --tests --bench '*'
 # `--tests` leaves out a program that `cargo test` does not run, and overrides `--test`.
 clippy --test manual
 
 # With the whole workspace, the dependencies have the features with which clippy has checked them.
-RUSTDOCFLAGS="-D warnings" "$cargo" doc --locked --target-dir "${CARGO_TARGET_DIR:-target}/lint" --workspace --lib --no-deps --keep-going \
-    --document-private-items
+RUSTDOCFLAGS="-D warnings" "$cargo" doc --locked --workspace --features seeded-bugs --lib --no-deps --keep-going --document-private-items

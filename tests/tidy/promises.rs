@@ -3,7 +3,7 @@
 use std::fs::read_to_string;
 use std::path::Path;
 
-use harness::repository;
+use super::source::repository;
 
 const PAGES: [&str; 2] = ["docs/tiered-storage.md", "docs/disaster-recovery.md"];
 

@@ -1,7 +1,7 @@
 //! Parses Rust source as far as the source rules need it: separates code from comments, finds test code, and expands paths.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// One source file.
 pub struct Source {
@@ -158,16 +158,21 @@ impl Source {
     }
 }
 
-/// Reads every Rust file under `folder` of `root`.
-pub fn read_tree(root: &str, folder: &str) -> Vec<Source> {
+/// A path below the root of the repository.
+pub fn repository(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)
+}
+
+/// Reads every Rust file under a folder of the repository.
+pub fn read_tree(folder: &str) -> Vec<Source> {
     let mut sources = Vec::new();
-    let Ok(entries) = fs::read_dir(Path::new(root).join(folder)) else { return sources };
+    let Ok(entries) = fs::read_dir(repository(folder)) else { return sources };
     let mut names: Vec<_> = entries.map(|entry| entry.unwrap()).collect();
     names.sort_by_key(fs::DirEntry::file_name);
     for entry in names {
         let path = format!("{folder}/{}", entry.file_name().to_str().unwrap());
         if entry.file_type().unwrap().is_dir() {
-            sources.extend(read_tree(root, &path));
+            sources.extend(read_tree(&path));
         } else if path.ends_with(".rs") {
             sources.push(Source::new(path, fs::read_to_string(entry.path()).unwrap()));
         }

@@ -44,7 +44,7 @@ struct IdleBroker {
 impl IdleBroker {
     fn start() -> Self {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let logs = Fixture::new();
+        let logs = Fixture::in_directory(support::directory());
         let etcd = runtime.block_on(EmbeddedEtcd::start(EmbeddedOptions::default())).unwrap();
         let connection =
             ConnectionOptions { request_timeout: NEVER, ..ConnectionOptions::new(vec![etcd.endpoint()]) };
@@ -126,7 +126,7 @@ fn leader_of(log: Arc<Log>) -> Arc<Partition> {
 fn consumer_with_another_leader_epoch_gets_no_records() {
     let broker = IdleBroker::start();
     guarded(&[Mutation::L8NoEpochCheck], || {
-        let fixture = Fixture::new();
+        let fixture = Fixture::in_directory(support::directory());
         let log = filled_log(&fixture);
         log.update_high_watermark(at(3));
         let partition = leader_of(log);
@@ -143,7 +143,7 @@ fn consumer_with_another_leader_epoch_gets_no_records() {
 fn consumer_beyond_the_high_watermark_of_a_new_leader_is_not_out_of_range() {
     let broker = IdleBroker::start();
     guarded(&[Mutation::C3OutOfRange], || {
-        let fixture = Fixture::new();
+        let fixture = Fixture::in_directory(support::directory());
         let partition = leader_of(filled_log(&fixture));
         let read = broker
             .consume(&partition, 2, 1)
@@ -156,7 +156,7 @@ fn consumer_beyond_the_high_watermark_of_a_new_leader_is_not_out_of_range() {
 fn damaged_records_are_not_truncated_while_the_replica_is_in_the_record() {
     let broker = IdleBroker::start();
     guarded(&[Mutation::S9CutInService], || {
-        let mut fixture = Fixture::new();
+        let mut fixture = Fixture::in_directory(support::directory());
         filled_log(&fixture).update_high_watermark(at(3));
         fixture.close();
         let segment = fixture.file("00000000000000000001.log");

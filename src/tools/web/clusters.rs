@@ -12,10 +12,14 @@ use tokio_util::sync::CancellationToken;
 
 use super::visitor::Visitor;
 use crate::admin::client::incomplete::Gaps;
+use crate::admin::client::{MayDescribe, OwnBroker};
 use crate::admin::prelude::*;
 use crate::broker::Broker;
-use crate::client::WEB_UI_CLIENT_ID;
+use crate::broker::auth::permissions::Permissions;
+use crate::client::{BrokerConn, ClientError, WEB_UI_CLIENT_ID};
 use crate::handlers::dispatch::in_process;
+use crate::security::authorizer::{Operation, ResourceType};
+use crate::security::client::ClientSecurity;
 use crate::types::task;
 
 /// The most requests that are served concurrently. Others wait.
@@ -63,7 +67,7 @@ impl Clusters {
                 let first =
                     in_process::connect_as(broker, visitor.login(), *address, WEB_UI_CLIENT_ID, TIMEOUT)
                         .await?;
-                cluster.resume(first, broker.auth.permissions(&visitor.login(), *address));
+                cluster.resume(first, broker.auth.permissions(&visitor.login(), *address).map(may_describe));
                 // After an error the connections are closed: a late response may still come on one.
                 let json = question(&mut cluster).await?;
                 let gaps = std::mem::take(&mut cluster.gaps);
@@ -89,7 +93,8 @@ impl Clusters {
             tokio::time::sleep_until(until).await;
             clusters.idle.lock().retain(|(_, end)| *end > until);
         });
-        Ok((Cluster::of_broker(broker, TIMEOUT).await?, until))
+        let own = Box::new(InProcess(Arc::clone(broker)));
+        Ok((Cluster::of_broker(own, TIMEOUT).await?, until))
     }
 
     fn put_back(&self, cluster: Cluster, until: Instant) {
@@ -98,4 +103,28 @@ impl Clusters {
             idle.push((cluster, until));
         }
     }
+}
+
+struct InProcess(Arc<Broker>);
+
+impl OwnBroker for InProcess {
+    fn id(&self) -> i32 {
+        self.0.id().get()
+    }
+
+    fn security(&self) -> Arc<ClientSecurity> {
+        Arc::clone(&self.0.peers.security)
+    }
+
+    fn connect(&self, timeout: Duration) -> LocalBoxFuture<'_, Result<BrokerConn, ClientError>> {
+        Box::pin(in_process::connect(&self.0, WEB_UI_CLIENT_ID, timeout))
+    }
+}
+
+/// As in Kafka, a user who may describe the cluster sees all groups.
+fn may_describe(permissions: Permissions) -> MayDescribe {
+    Box::new(move |kind, name| {
+        kind == ResourceType::Group && permissions.whole_cluster(Operation::Describe)
+            || permissions.allows(Operation::Describe, kind, name)
+    })
 }

@@ -21,12 +21,9 @@ use futures_util::{FutureExt as _, StreamExt as _};
 use self::incomplete::Gaps;
 use self::offsets::Isolation;
 use crate::admin::prelude::*;
-use crate::broker::Broker;
-use crate::broker::auth::permissions::Permissions;
 use crate::client::{BrokerConn, ClientError, Request, StrBytes, WEB_UI_CLIENT_ID, with_port};
-use crate::handlers::dispatch::in_process;
 use crate::security::Secret;
-use crate::security::authorizer::{Operation, ResourceType};
+use crate::security::authorizer::ResourceType;
 use crate::security::client::ClientSecurity;
 use crate::security::sasl::scram::Hash;
 use crate::security::sasl::{Credentials, Mechanism};
@@ -37,6 +34,20 @@ pub const CLIENT_ID: &str = "ketcd-cli";
 /// How long a broker of the bootstrap list may be silent before the next one is tried too.
 const NEXT_BOOTSTRAP_AFTER: Duration = Duration::from_millis(500);
 
+/// A broker in this process. It is a trait, so that this crate compiles beside the broker's and not after it.
+pub trait OwnBroker: Send + Sync {
+    fn id(&self) -> i32;
+
+    /// TLS and authentication of its connections to the other brokers.
+    fn security(&self) -> Arc<ClientSecurity>;
+
+    /// A connection that needs no listener.
+    fn connect(&self, timeout: Duration) -> LocalBoxFuture<'_, Result<BrokerConn, ClientError>>;
+}
+
+/// Whether a user may see the resource of this type and name.
+pub type MayDescribe = Box<dyn Fn(ResourceType, &str) -> bool + Send + Sync>;
+
 /// Connections to the brokers of one cluster.
 pub struct Cluster {
     bootstrap: Vec<String>,
@@ -45,7 +56,7 @@ pub struct Cluster {
     /// TLS and authentication of the connections.
     pub security: Arc<ClientSecurity>,
     /// The broker of this process.
-    own: Option<Arc<Broker>>,
+    own: Option<Box<dyn OwnBroker>>,
     /// The connection to the bootstrap broker, for requests that any broker serves.
     pub first: BrokerConn,
     peers: BTreeMap<i32, BrokerConn>,
@@ -60,7 +71,7 @@ pub struct Cluster {
     /// What is missing in the result so far.
     pub gaps: Gaps,
     /// The permissions of the user for whom the broker of this process asks. The other brokers do not know that user.
-    permissions: Option<Permissions>,
+    permissions: Option<MayDescribe>,
 }
 
 impl Cluster {
@@ -75,9 +86,10 @@ impl Cluster {
     }
 
     /// The cluster of a broker in this process, which connects to the others with that broker's credentials.
-    pub async fn of_broker(broker: &Arc<Broker>, timeout: Duration) -> Outcome<Self> {
-        let first = in_process::connect(broker, WEB_UI_CLIENT_ID, timeout).await?;
-        Ok(Self { own: Some(Arc::clone(broker)), ..Self::new(first, Arc::clone(&broker.peers.security)) })
+    pub async fn of_broker(broker: Box<dyn OwnBroker>, timeout: Duration) -> Outcome<Self> {
+        let first = broker.connect(timeout).await?;
+        let security = broker.security();
+        Ok(Self { own: Some(broker), ..Self::new(first, security) })
     }
 
     fn new(first: BrokerConn, security: Arc<ClientSecurity>) -> Self {
@@ -99,7 +111,7 @@ impl Cluster {
 
     /// Forgets what is out of date after a pause: metadata, coordinators, errors, and connections that a broker has closed. Continues
     /// with the connection `first` of a user, who has these `permissions`.
-    pub fn resume(&mut self, first: BrokerConn, permissions: Option<Permissions>) {
+    pub fn resume(&mut self, first: BrokerConn, permissions: Option<MayDescribe>) {
         self.first = first;
         self.permissions = permissions;
         self.metadata = MetadataResponse::default();
@@ -108,12 +120,9 @@ impl Cluster {
         self.peers.retain(|_, peer| peer.closed().now_or_never().is_none());
     }
 
-    /// Whether a name in another broker's response may be shown, by Kafka's rules.
+    /// Whether a name in another broker's response may be shown.
     pub fn may_describe(&self, kind: ResourceType, name: &str) -> bool {
-        self.permissions.as_ref().is_none_or(|permissions| {
-            kind == ResourceType::Group && permissions.whole_cluster(Operation::Describe)
-                || permissions.allows(Operation::Describe, kind, name)
-        })
+        self.permissions.as_ref().is_none_or(|allows| allows(kind, name))
     }
 
     /// Closes the connection to a broker after an error: a late response may still come on it.
@@ -318,8 +327,8 @@ impl Cluster {
                 return Err(error.clone());
             }
             // Its advertised address may be one that only clients can use, as in a container.
-            if let Some(broker) = self.own.as_ref().filter(|broker| broker.id().get() == id) {
-                return Ok(in_process::connect(broker, WEB_UI_CLIENT_ID, self.timeout).await?);
+            if let Some(broker) = self.own.as_ref().filter(|broker| broker.id() == id) {
+                return Ok(broker.connect(self.timeout).await?);
             }
             let broker = self.metadata.brokers.iter().find(|broker| broker.node_id.0 == id);
             let broker = broker.ok_or_else(|| unknown_broker(id))?;

@@ -1,6 +1,4 @@
 //! The requests that write and read record batches, and the records in a batch.
-//!
-//! What each record or batch passes is `#[inline]`, so that it is optimised in its caller although this crate is not.
 
 use std::time::Duration;
 

@@ -1,4 +1,6 @@
 //! Directories, logs and batches for the tests of [`crate::log`] and of the modules above it.
+//!
+//! What needs the crate `support` is only for the tests of this crate: a package cannot depend on one that is not packaged.
 
 pub mod standalone;
 
@@ -7,7 +9,7 @@ use std::sync::{Arc, mpsc};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use support::directory_in_memory;
+#[cfg(test)]
 pub use support::eventually_blocking;
 use tempfile::TempDir;
 use uuid::Uuid;
@@ -61,16 +63,18 @@ pub struct Fixture {
 }
 
 impl Fixture {
+    #[cfg(test)]
     pub fn new() -> Self {
         Self::in_directory(support::directory())
     }
 
-    /// In a [`directory_in_memory`]. A test cannot see the effect of a real sync, because [`Fixture::crash`] keeps the page cache.
+    /// In a directory in memory. A test cannot see the effect of a real sync, because [`Fixture::crash`] keeps the page cache.
+    #[cfg(test)]
     pub fn in_memory() -> Self {
-        Self::in_directory(directory_in_memory())
+        Self::in_directory(support::directory_in_memory())
     }
 
-    fn in_directory(root: TempDir) -> Self {
+    pub fn in_directory(root: TempDir) -> Self {
         let mut fixture = Self {
             root,
             clock: Clock::manual(NOW),
@@ -164,6 +168,7 @@ pub fn open_dirs(options: LogDirsOptions) -> LogDirs {
 }
 
 /// Waits until the log is open and no storage thread has its writer. The result of a job arrives shortly before that.
+#[cfg(test)]
 pub fn wait_for_writer(log: &Log) {
     eventually_blocking("the writer is free", || log.with_open_writer(|_| ()).is_some());
 }

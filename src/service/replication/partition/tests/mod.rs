@@ -28,7 +28,7 @@ pub(super) struct Replica {
 impl Replica {
     /// Leads the partition of these replicas; its log has one record.
     pub(super) fn leading(replicas: &[i32]) -> Self {
-        let fixture = Fixture::new();
+        let fixture = Fixture::in_directory(support::directory());
         let world = World::new(replicas);
         let partition = partition_of(&fixture);
         let replica = Self { fixture, world, partition };

@@ -1,4 +1,4 @@
-//! Cost of a broker's work on batch headers: `cargo bench -p ketcd --bench batch_header`.
+//! Cost of a broker's work on batch headers: `cargo bench -p micro --bench batch_header`.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
 
 use std::hint::black_box;

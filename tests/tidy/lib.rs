@@ -8,6 +8,8 @@
 //! - **Sizes**: a file has at most 700 lines, and a folder few files.
 //! - **Rules**: every rule that a comment cites exists in `src/base/types/rules.rs`, and each of those is tested.
 //! - **Handlers**: the file of every API is registered.
+#![cfg(test)]
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::disallowed_methods)]
 
 mod circles;
 mod promises;
@@ -290,10 +292,9 @@ fn all_sources() -> &'static [Source] {
 }
 
 fn read_sources() -> Vec<Source> {
-    let root = env!("CARGO_MANIFEST_DIR");
     let mut sources = Vec::new();
     for folder in ["src", "tests", "benches"] {
-        sources.extend(read_tree(root, folder));
+        sources.extend(read_tree(folder));
     }
     let tests = test_modules(&sources);
     for source in &mut sources {

@@ -1,4 +1,4 @@
-//! Cost of the guard per request, compared with decoding: `cargo bench -p ketcd --bench guard`.
+//! Cost of the guard per request, compared with decoding: `cargo bench -p micro --bench guard`.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
 
 use std::hint::black_box;
