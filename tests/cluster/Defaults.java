@@ -37,8 +37,12 @@ class Defaults {
     }
 
     static void run(String[] arguments, BlockingQueue<String> commands) throws InterruptedException {
-        new Defaults(arguments, "acks-all", Map.of()).start(Defaults::produce);
-        new Defaults(arguments, "acks-1", Map.of("acks", "1")).start(Defaults::produce);
+        Map<String, Object> acksAll = arguments.length > 6 ? Map.of("request.timeout.ms", arguments[6]) : Map.of();
+        var acksOne = new HashMap<>(acksAll);
+        acksOne.put("acks", "1");
+
+        new Defaults(arguments, "acks-all", acksAll).start(Defaults::produce);
+        new Defaults(arguments, "acks-1", acksOne).start(Defaults::produce);
         new Defaults(arguments, "transactions", Map.of("transactional.id", arguments[3])).start(Defaults::transact);
         new Defaults(arguments, "group", Map.of("group.id", arguments[4])).start(Defaults::readInGroup);
         new Defaults(arguments, "share", Map.of("group.id", arguments[5])).start(Defaults::readInShareGroup);

@@ -109,11 +109,15 @@ def consume(consumer, read, pace_seconds):
             note("error", why=str(error))
 
 
-def run(commands, bootstrap, first, transactional_id, group, share_group):
+def run(commands, bootstrap, first, transactional_id, group, share_group, request_timeout_ms=None):
     base = {"bootstrap.servers": bootstrap, "log_level": 0}
+    producing = dict(base)
+    if request_timeout_ms:
+        producing |= {"request.timeout.ms": request_timeout_ms, "socket.timeout.ms": request_timeout_ms}
+
     flows = {
-        "acks-all": lambda: produce(base, "acks-all", int(first)),
-        "acks-1": lambda: produce({**base, "acks": 1}, "acks-1", int(first)),
+        "acks-all": lambda: produce(producing, "acks-all", int(first)),
+        "acks-1": lambda: produce({**producing, "acks": 1}, "acks-1", int(first)),
         "transactions": lambda: transact({**base, "transactional.id": transactional_id}, int(first)),
         "group": lambda: consume(Consumer({**base, "group.id": group}), read_in_group, PACE_SECONDS),
         # Each poll fetches from only one broker.

@@ -19,7 +19,8 @@ up() {
 pid() { cat "/tmp/$1"; }
 etcd_of() { grep -l "^PPid:.$(pid "$1")$" /proc/[0-9]*/status | cut -d / -f 3; }
 members_of() { bash -c "exec 3<>/dev/tcp/kafka$1/9393 && printf 'GET /members HTTP/1.0\r\n\r\n' >&3 && cat <&3"; }
-crash() { kill -KILL $(pid "$1") $(etcd_of "$1"); ! wait $(pid "$1"); }
+stop() { kill $(pid "$1") && wait $(pid "$1"); }
+crash() { kill -KILL $(pid "$1") $(etcd_of "$1"); wait $(pid "$1"); test $? = 137; }
 healthy() { until ketcd cluster health -b "kafka$1" >/dev/null 2>&1; do sleep 0.5; done; }
 "#;
 
@@ -51,7 +52,7 @@ fn three_voters_are_one_cluster_that_survives_the_loss_of_each_and_a_restart_of_
 
     services.ok("kill $(pid 1) $(pid 2) $(pid 3) && wait $(pid 1) && wait $(pid 2) && wait $(pid 3)");
     // A start with wrong settings is refused, and leaves nothing in the way.
-    services.ok(&format!("(export {ONE_VOTER}; up 1; ! wait $(pid 1))"));
+    services.fails(&format!("(export {ONE_VOTER}; up 1; wait $(pid 1))"), 78, "etcd holds cluster none");
     services.ok("up 1; up 2; up 3; healthy 2");
     let consumer = "kafka-console-consumer --bootstrap-server kafka2:9092 --topic orders --from-beginning --max-messages 3";
     services.ok(&format!(r#"test "$({consumer} | xargs)" = '1 2 3'"#));
@@ -62,19 +63,19 @@ fn brokers_use_a_node_that_is_only_a_controller_and_that_ends_with_its_etcd() {
     let Some(mut services) = start(ONE_VOTER) else { return };
     services.ok("up 2 broker; up 3 broker; up 1 controller; cub kafka-ready 2 120 -b kafka3:9092");
 
-    services.ok("kill -KILL $(etcd_of 1) && ! wait $(pid 1)");
-    services.exec("", "etcd has ended with signal 9");
+    services.fails("kill -KILL $(etcd_of 1) && wait $(pid 1)", 1, "etcd has ended with signal 9");
 }
 
 #[test]
 fn broker_refuses_a_new_cluster_that_has_the_id_of_its_own() {
     let Some(mut services) = start(ONE_VOTER) else { return };
     services.ok("up 1 controller; up 2 broker; healthy 2 && echo a | ketcd topic produce old -b kafka2");
-    services.ok("kill $(pid 2) && wait $(pid 2) && crash 1 && rm -r /data1");
+    services.ok("stop 2 && crash 1 && rm -r /data1");
 
     // The revision of the new etcd passes the one that broker 2 has seen.
-    services.ok("up 1 controller; up 3 broker; healthy 3 && for n in $(seq 30); do ketcd topic create new$n -b kafka3; done");
-    services.ok("up 2 broker; ! wait $(pid 2) && ls /data2/old-0");
+    services.ok("up 1 controller; up 3 broker; healthy 3 && for n in $(seq 30); do ketcd topic create new$n -b kafka3 || exit; done");
+    services.fails("up 2 broker; wait $(pid 2)", 78, "etcd lacks the change of revision");
+    services.ok("ls /data2/old-0");
 }
 
 #[test]
@@ -94,8 +95,8 @@ fn cluster_whose_other_voters_have_lost_their_volumes_is_restored_from_the_last_
     );
     services
         .ok("echo kept | ketcd topic produce orders -b kafka1 && crash 2 && crash 3 && rm -r /data2 /data3");
-    services
-        .ok("kill $(pid 1); wait $(pid 1); up 1; until members_of 1 | grep kafka3:9093; do sleep 0.1; done");
+    services.ok("stop 1");
+    services.ok("up 1; until members_of 1 | grep kafka3:9093; do sleep 0.1; done");
     services.exec("up 2; up 3", "restore the metadata as docs/compose.md says");
 
     // The steps of docs/compose.md.
@@ -112,7 +113,7 @@ fn consumer_reads_a_partition_again_that_had_no_leader_for_a_while() {
     services.ok("ketcd topic create t -p 2 -r 1 && echo first | ketcd topic produce t");
     services.exec(r"ketcd topic consume t --from start -n 3 -f 'got %s\n' & consumer=$!", "got first");
 
-    services.ok("kill $(pid 3) && wait $(pid 3); up 3 broker; healthy 3 && healthy 2");
+    services.ok("stop 3 && up 3 broker && healthy 3 && healthy 2");
     services
         .ok("echo a | ketcd topic produce t -p 0 && echo b | ketcd topic produce t -p 1 && wait $consumer");
 }
@@ -127,7 +128,7 @@ fn console_tools_use_the_partitions_with_a_leader_and_the_others_when_they_get_o
     services.ok("echo a | ketcd topic produce other && ketcd topic consume other -g g --from start -n 1");
     services.ok("up 3 broker; cub kafka-ready 2 120 -b kafka2:9092 && ketcd topic create t -p 2 -r 1");
     services.ok("echo old | ketcd topic produce t -p 0 && echo old | ketcd topic produce t -p 1");
-    services.ok("kill $(pid 3) && wait $(pid 3)");
+    services.ok("stop 3");
 
     services.ok("echo new | kafka-console-producer --bootstrap-server kafka2:9092 --topic t");
     let consumer =
@@ -150,7 +151,7 @@ fn consumer_goes_on_without_its_only_bootstrap_broker() {
     services.ok("ketcd topic create t -p 2 -r 2 && echo first | ketcd topic produce t");
     services.exec(r"ketcd topic consume t -b kafka3 -g g --from start -f 'got %s\n' &", "got first");
 
-    services.ok("healthy 2 && kill $(pid 3) && wait $(pid 3)");
+    services.ok("healthy 2 && stop 3");
     for partition in 0..2 {
         services.exec(
             &format!("echo {partition} | ketcd topic produce t -p {partition}"),
@@ -174,13 +175,13 @@ fn volume_of_bitnami_has_the_settings_and_gets_the_records() {
 fn broker_beside_a_single_voter_with_both_roles_says_what_it_lacks() {
     let Some(mut services) = start(ONE_VOTER) else { return };
     services.exec("up 1; up 2 broker", "deploy/compose.yaml");
-    services.ok("kill $(pid 2) && wait $(pid 2)");
+    services.ok("stop 2");
 }
 
 #[test]
 fn broker_whose_volume_has_an_embedded_store_keeps_it_and_warns_in_health() {
     let Some(mut services) = start(ONE_VOTER) else { return };
-    services.ok("up 1; kafka-topics --bootstrap-server kafka1:9092 --create --topic kept && kill $(pid 1) && wait $(pid 1)");
+    services.ok("up 1; kafka-topics --bootstrap-server kafka1:9092 --create --topic kept && stop 1");
 
     services.ok(&format!(
         "export {THREE_VOTERS}; up 1; kafka-topics --bootstrap-server kafka1:9092 --describe --topic kept"
@@ -207,11 +208,11 @@ fn server_starts_with_overrides_and_health_checks_need_no_advertised_address() {
         "kafka-metadata-quorum.sh --bootstrap-server localhost:9092 describe --status | grep '^LeaderId: *[0-9]'",
         "kafka-configs --bootstrap-server localhost:9092 --alter --entity-type users --entity-name a --add-config 'SCRAM-SHA-256=[password=b]'",
         "ls /own/meta.properties",
-        "! cub kafka-ready -b localhost:9092 2 0",
         "kafka-topics --bootstrap-server localhost:9092 --describe --under-replicated-partitions 2>&1 | grep 'ketcd cluster health'",
     ] {
         services.ok(check);
     }
+    services.fails("cub kafka-ready -b localhost:9092 2 0", 1, "Expected 2 brokers but found only 1");
 }
 
 #[test]
@@ -227,7 +228,8 @@ fn broker_and_tools_log_in_by_the_jaas_file_of_kafka_opts() {
 
     let list = "kafka-topics --list --bootstrap-server localhost:9092 --command-config client";
     services.ok(list);
-    services.ok(&format!("sed -i s/password=one/password=two/ /jaas && ! {list}"));
+    services.ok("sed -i s/password=one/password=two/ /jaas");
+    services.fails(list, 1, "wrong user or password");
 }
 
 #[test]
@@ -250,5 +252,5 @@ fn broker_of_bitnami_finds_its_mounted_certificates_and_asks_clients_for_theirs(
     let list = "ketcd topic list -X security.protocol=SSL -X ssl.truststore.location=trust.jks";
     services
         .ok(&format!("{list} -X ssl.keystore.location=keytool.p12 -X ssl.keystore.password=store-secret"));
-    services.ok(&format!("! {list} --timeout 1s"));
+    services.fails(list, 1, "CertificateRequired");
 }

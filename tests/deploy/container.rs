@@ -70,6 +70,17 @@ impl Container {
         let done = format!("done after {} bytes", self.log.len());
         self.exec(&format!("{{ {command}\n}} </dev/null && echo {done} || exit"), &done);
     }
+
+    /// Runs a command that must end with the exit code `code`, while the container prints `reason`.
+    #[track_caller]
+    pub fn fails(&mut self, command: &str, code: u8, reason: &str) {
+        let begin = self.log.len();
+        self.ok(&format!("{command}\necho \"[exit code $?]\""));
+
+        let printed = &self.log[begin..];
+        let is_expected = printed.contains(&format!("[exit code {code}]")) && printed.contains(reason);
+        assert!(is_expected, "no exit code {code} with {reason:?} after {command} in:\n{printed}");
+    }
 }
 
 impl Drop for Container {

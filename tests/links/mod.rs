@@ -35,10 +35,15 @@ fn options() -> Options {
     match variable("BROKER").as_deref() {
         Some("kafka") => {
             options.program = None;
+            options.default_timeouts = true;
             options.logs.push("kafka");
         }
         Some(program) => options.program = Some(program.into()),
         None => {}
+    }
+    if let Some(timeouts) = variable("TIMEOUTS") {
+        assert_eq!(timeouts, "default", "TIMEOUTS has no other value");
+        options.default_timeouts = true;
     }
     if let Some(seconds) = variable("FOR") {
         options.shortest_fault = Duration::from_secs(seconds.parse().expect("FOR is a number"));

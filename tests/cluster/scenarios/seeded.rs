@@ -23,7 +23,7 @@ fn u2_no_elr_is_found() {
 }
 
 #[test]
-#[should_panic]
+#[should_panic(expected = "has no batch that the others lack")]
 fn l10_no_divergence_is_found() {
     scenario::run(unreplicated_records::divergence(Some("L10NoDivergence")));
 }

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use harness::client::View;
 use harness::cluster::Options;
 use harness::load::faults::{self, Cut, InjectedFaults};
@@ -71,6 +72,10 @@ pub async fn power_failure_of_a_leader(bug: Option<&'static str>) {
     let Some((mut cluster, mut load)) = quiet(bug, 0).await else { return };
     load.senders_stop().await;
     let (victim, _) = faults::a_leader(&cluster).await;
+    // A broker that saw the victim die would remove it from the ISRs, and then no guard would be needed.
+    for id in cluster.ids() {
+        cluster.freeze(id);
+    }
     for id in cluster.ids() {
         cluster.kill(id);
     }
@@ -83,6 +88,9 @@ pub async fn power_failure_of_a_leader(bug: Option<&'static str>) {
     cluster.restart(victim).await;
     // The length of the fault.
     pause(UNCLEAN_ELECTION_WINDOW).await;
+    if bug.is_some() {
+        cluster.until(TOPIC, "the victim leads", |view| !view.led_by(victim).is_empty()).await;
+    }
     for id in others {
         cluster.at(id).spawn();
     }
@@ -127,9 +135,9 @@ pub async fn divergence(bug: Option<&'static str>) {
     load.at_full_pace(|| others.iter().for_each(|&id| cluster.freeze(id))).await;
     // The length of the fault: pending fetches end, and later records stay on the leader.
     pause(FETCH_WAIT_MAX).await;
-    let log = cluster.data_of(leader).join(format!("{TOPIC}-{}", led[0]));
-    let fetched = replicas::batches(&log).len();
-    eventually("the leader appends another batch", async || replicas::batches(&log).len() > fetched).await;
+    let appended = || batches_of(&cluster, leader, led[0]).len();
+    let fetched = appended();
+    eventually("the leader appends another batch", async || appended() > fetched).await;
     cluster.kill(leader);
     for &id in &others {
         cluster.thaw(id);
@@ -138,11 +146,20 @@ pub async fn divergence(bug: Option<&'static str>) {
     load.progress(&load.window("without the leader that died")).await;
     let lines = cluster.brokers[&leader].line_count();
     cluster.restart(leader).await;
+    eventually("the former leader has no batch that the others lack", async || {
+        led.iter().all(|&partition| {
+            let own = batches_of(&cluster, leader, partition);
+            others.iter().any(|&id| batches_of(&cluster, id, partition).starts_with(&own))
+        })
+    })
+    .await;
     cluster.until_in_sync(TOPIC).await;
-    if bug.is_none() {
-        cluster.brokers[&leader].wait_for_line(lines, "log truncated");
-    }
+    cluster.brokers[&leader].wait_for_line(lines, "log truncated");
     load.finish(&mut cluster).await;
+}
+
+fn batches_of(cluster: &Cluster, id: i32, partition: i32) -> Vec<(i64, Bytes)> {
+    replicas::batches(&cluster.data_of(id).join(format!("{TOPIC}-{partition}")))
 }
 
 /// Three brokers, with raw clients that have got a hundred batches acknowledged. `once` is that of [`Workload`].

@@ -85,6 +85,10 @@ impl Place {
         self.both_directions().contains(&(one, other))
     }
 
+    pub(super) const fn has_link_of_etcd(self) -> bool {
+        matches!(self, Self::Link(_, ETCD) | Self::Host(_))
+    }
+
     pub(super) const fn has_only_links_of_etcd(self) -> bool {
         matches!(self, Self::Link(_, ETCD) | Self::Host(ETCD))
     }

@@ -1,11 +1,15 @@
 //! The load of a cell: the Java client (`Defaults.java`) and librdkafka (`defaults.py`) with their default settings.
 //!
-//! Their arguments are `defaults BOOTSTRAP FIRST_PRODUCER TRANSACTIONAL_ID GROUP SHARE_GROUP`. Each runs all [`Flow`]s. A producer writes to the
-//! topic of its name, 2,000 bytes to each partition every 300 ms, and notes `send` for each acknowledgement. Consumers read the topic `acks-all`,
-//! and note `commit` for each partition that they have read and committed. A flow that fails notes `error`, and goes on if it can.
+//! Their arguments are `defaults BOOTSTRAP FIRST_PRODUCER TRANSACTIONAL_ID GROUP SHARE_GROUP [REQUEST_TIMEOUT_MS]`. The last one applies to the
+//! producers without transactions.
+//!
+//! Each runs all [`Flow`]s. A producer writes to the topic of its name, 2,000 bytes to each partition every 300 ms, and notes `send` for each
+//! acknowledgement. Consumers read the topic `acks-all`, and note `commit` for each partition that they have read and committed. A flow that
+//! fails notes `error`, and goes on if it can.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use ketcd::client::messages::FindCoordinatorRequest;
 
@@ -89,6 +93,7 @@ impl Progress {
 pub(super) async fn start(
     cluster: &Cluster,
     coordinator: u8,
+    request_timeout: Option<Duration>,
     history: &Arc<History>,
 ) -> Result<Vec<Agent>, String> {
     let brokers = cluster.bootstraps();
@@ -97,17 +102,17 @@ pub(super) async fn start(
         client::create_on(&brokers, topic).await;
     }
 
+    let bootstrap = brokers.join(",");
+    let request_timeout = request_timeout.map(|timeout| timeout.as_millis().to_string());
     let mut agents = Vec::new();
     for family in [Family::Java, Family::Librdkafka] {
         let first = family.first_producer().to_string();
         let id = key_at(cluster, coordinator, TRANSACTION_KEY, &format!("transactions-{first}")).await;
         let group = key_at(cluster, coordinator, GROUP_KEY, &format!("group-{first}")).await;
         let share = key_at(cluster, coordinator, GROUP_KEY, &format!("share-{first}")).await;
-        agents.push(Agent::start(
-            family,
-            &["defaults", &brokers.join(","), &first, &id, &group, &share],
-            history,
-        )?);
+        let mut arguments = vec!["defaults", &bootstrap, &first, &id, &group, &share];
+        arguments.extend(request_timeout.as_deref());
+        agents.push(Agent::start(family, &arguments, history)?);
     }
     Ok(agents)
 }

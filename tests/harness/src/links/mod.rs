@@ -1,7 +1,7 @@
-//! Breaks links among three brokers and etcd, under the load of clients with default settings. A [`Cell`] is one kind of fault at one place,
+//! Breaks links among three brokers and etcd, under the load of real clients. A [`Cell`] is one kind of fault at one place,
 //! and has a cluster and a network of its own.
 //!
-//! Read first: `cells` (the faults), `checks` (what must hold), `table` (what is only measured).
+//! Read first: `cells` (the faults), `checks` (what must hold), `timeouts` (why it holds early), `table` (what is only measured).
 
 mod cells;
 mod checks;
@@ -9,6 +9,7 @@ mod clients;
 mod faults;
 mod health;
 mod table;
+mod timeouts;
 
 use std::ops::Range;
 use std::panic::AssertUnwindSafe;
@@ -24,12 +25,10 @@ use self::checks::Checks;
 use self::clients::{Flow, Progress};
 use self::table::Figures;
 pub use self::table::header;
+use self::timeouts::Timeouts;
 use crate::load::history::{History, now_ms};
 use crate::network::Network;
 use crate::{Cluster, cluster, pause, program};
-
-/// The default of `replica.lag.time.max.ms`.
-const DEFAULT_REPLICA_LAG: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone)]
 pub struct Options {
@@ -37,6 +36,8 @@ pub struct Options {
     pub program: Option<PathBuf>,
     /// More settings for every broker.
     pub settings: Vec<String>,
+    /// Whether all timeouts keep their defaults. Clients that go on then prove no early reaction.
+    pub default_timeouts: bool,
     /// Makes faults last longer than their checks need.
     pub shortest_fault: Duration,
     /// Each cell leaves its logs in a folder below this one.
@@ -47,7 +48,13 @@ impl Default for Options {
     fn default() -> Self {
         let program = program::path();
         let logs = program.ancestors().nth(2).expect("a folder of cargo").join("test-reports/links");
-        Self { program: Some(program), settings: Vec::new(), shortest_fault: Duration::ZERO, logs }
+        Self {
+            program: Some(program),
+            settings: Vec::new(),
+            default_timeouts: false,
+            shortest_fault: Duration::ZERO,
+            logs,
+        }
     }
 }
 
@@ -68,7 +75,8 @@ impl fmt::Display for Outcome {
 
 /// Runs a cell. The error states what this machine lacks.
 pub async fn run(network: Network, cell: Cell, options: &Options) -> Result<Outcome, String> {
-    let mut cluster = start_cluster(network, cell, options).await?;
+    let timeouts = if options.default_timeouts { Timeouts::DEFAULT } else { Timeouts::of(cell) };
+    let mut cluster = start_cluster(network, cell, timeouts, options).await?;
     let checks = Checks {
         cell,
         brokers: cluster.bootstraps(),
@@ -79,21 +87,27 @@ pub async fn run(network: Network, cell: Cell, options: &Options) -> Result<Outc
     };
 
     let shortest_fault = cell.shortest_fault().max(options.shortest_fault);
-    let measured = AssertUnwindSafe(measure(&mut cluster, &checks, shortest_fault)).catch_unwind().await;
+    let measured =
+        AssertUnwindSafe(measure(&mut cluster, &checks, timeouts, shortest_fault)).catch_unwind().await;
     keep_logs(&cluster, &checks, &options.logs.join(cell.to_string())).expect("the logs are written");
 
     let figures = measured.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
     Ok(Outcome { cell, rows: figures.rows(), failures: checks.failures.into_inner() })
 }
 
-async fn start_cluster(network: Network, cell: Cell, options: &Options) -> Result<Cluster, String> {
+async fn start_cluster(
+    network: Network,
+    cell: Cell,
+    timeouts: Timeouts,
+    options: &Options,
+) -> Result<Cluster, String> {
     let mut settings = vec!["share.coordinator.state.topic.num.partitions=5".to_owned()];
     settings.extend(options.settings.iter().cloned());
     let cluster = cluster::Options {
         network: Some(network),
         proxies: if cell.fault == Fault::Proxy { cell.place.both_directions() } else { Vec::new() },
-        session_ttl: cluster::DEFAULT_SESSION_TTL,
-        replica_lag: DEFAULT_REPLICA_LAG,
+        session_ttl: timeouts.session_ttl,
+        replica_lag: timeouts.replica_lag,
         settings,
         program: options.program.as_ref().map(|program| program.display().to_string()),
         ..cluster::Options::default()
@@ -107,6 +121,7 @@ async fn start_cluster(network: Network, cell: Cell, options: &Options) -> Resul
 async fn measure(
     cluster: &mut Cluster,
     checks: &Checks,
+    timeouts: Timeouts,
     shortest_fault: Duration,
 ) -> Result<Figures, String> {
     let cell = checks.cell;
@@ -116,7 +131,7 @@ async fn measure(
 
     // Clients suffer most if the broker with the fault is also their coordinator.
     let coordinator = if cell.place.first() == ETCD { 1 } else { cell.place.first() };
-    let _clients = clients::start(cluster, coordinator, &checks.history).await?;
+    let _clients = clients::start(cluster, coordinator, timeouts.request, &checks.history).await?;
     checks.until_all_is_well("before the fault").await;
     assert_eq!(*checks.failures.lock(), [""; 0], "{cell}");
 
