@@ -1,11 +1,11 @@
-# `make run` starts ketcd, `make test` and `make test-all` run the tests. The other targets are parts of these, or longer tests.
+# `make help` prints the targets whose comment begins with `##`, and tests/README.md explains the others.
 # Dependencies are installed once: those of the build on the machine, those of the tests in $KETCD_PEERS
 # (default: ketcd-peers in the user's cache directory).
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help run build dist image image-sources deny apt-locks release release-program release-images release-chart release-checksums test test-all lint unit properties fuzz fuzz-smoke metadata broker process tiered browser clients groups-long sim sim-transactions sim-tiering sim-bugs cluster chaos links operators bank torture steps hostile instructions applications kubernetes arm upgrades record-release seeded peers bench bench-failover bench-peers bench-topics bench-tiered bench-instructions clean build-needs etcd
+.PHONY: help run build dist image image-sources deny apt-locks release release-program release-images release-chart release-checksums test smoke smoke-peers test-all release-check packages actionlint lint unit properties fuzz fuzz-smoke metadata broker process tiered browser clients groups-long sim sim-transactions sim-tiering sim-bugs cluster chaos links operators bank torture steps hostile instructions applications kubernetes arm upgrades record-release seeded peers bench bench-failover bench-peers bench-topics bench-tiered bench-instructions clean build-needs etcd
 
 CARGO ?= cargo
 SETUP := tests/setup
@@ -19,23 +19,30 @@ run: build ## Build the release binary and start a broker on 127.0.0.1:9092 (RUN
 
 test: build-needs ## Run the tests that need nothing but the build and strace
 	@$(SETUP)/strace.sh
-	@$(TEST) short
+	@$(TEST) short $(ALSO)
 
-lint: build-needs ## Run rustfmt, clippy and rustdoc, and find unused dependencies; warnings are errors
+lint: build-needs ## Check the format, the structure and unused dependencies, and run clippy and rustdoc
 	@$(SETUP)/lint.sh
 
-## Builds and releases
+# --- Builds and releases
 
 build: build-needs ## Build target/release/ketcd
 	$(CARGO) build --release --locked
 
-dist: build-needs ## Build target/dist/ketcd with link-time optimisation, for images and measurements
+# Build target/dist/ketcd with link-time optimisation, for images and measurements.
+dist: build-needs
 	$(CARGO) build --profile dist --locked
 
-image: ## Build both images from source, with Docker or buildah, and run the README's first commands against each
+# Build both images from source, with Docker or buildah, and run the README's first commands against each.
+image:
 	@tests/image/run.sh
 
-release: release-program release-images release-chart release-checksums ## Write program, images, chart and checksums to target/artifacts
+# Install from the packages of `cargo package` and from a git URL, and try each program; INSTALL_ARGS=--debug is quicker.
+packages: build-needs
+	@tests/packages/run.sh $(INSTALL_ARGS)
+
+# Write program, images, chart and checksums to target/artifacts.
+release: release-program release-images release-chart release-checksums
 
 release-program release-images: release-%: dist
 	deploy/release.sh $*
@@ -46,10 +53,17 @@ release-chart release-checksums: release-%:
 clean: ## Remove build results, but not installed dependencies
 	$(CARGO) clean
 
-## All tests, and their parts
+# --- All tests, and their parts
 
-test-all: test etcd peers ## Run all tests: also with real clients and etcd servers, clusters, and more seeds of the simulation
-	@$(TEST) long
+smoke: build-needs smoke-peers ## Run twenty tests with real clients, a real etcd and three brokers (needs root)
+	@$(TEST) smoke
+
+test-all: export KETCD_NO_SKIPS ?= 1
+test-all: build-needs ## Run the lints and all tests, with all clients and servers (needs root, or KETCD_NO_SKIPS=0)
+	@$(SETUP)/beside-lints.sh make --keep-going etcd peers test ALSO=long image-sources apt-locks
+
+release-check: ## Run all that a release must pass, but not again what has passed on this commit (takes hours)
+	@$(SETUP)/release-check.sh test-all seeded upgrades links chaos operators kubernetes packages image release
 
 unit: build-needs ## Run the unit tests; CRATE=storage compiles only those of one crate, and ONLY=text runs those with that text in their name
 ifeq ($(CRATE)$(ONLY),)
@@ -58,20 +72,25 @@ else
 	$(CARGO) test --locked $(if $(CRATE),-p ketcd-$(CRATE) -p harness,--lib) -- $(ONLY)
 endif
 
-broker: build-needs ## Send raw frames to a broker in the test process
+# Send raw frames to a broker in the test process.
+broker: build-needs
 	@$(TEST) broker
 
-metadata: build-needs etcd ## Test the metadata on the embedded store and on real etcd servers
+# Test the metadata on the embedded store and on real etcd servers.
+metadata: build-needs etcd
 	@$(TEST) metadata metadata_broker
 
-process: build-needs etcd ## Test broker processes: outage of etcd, kill -9, full disk, system calls, exit codes
+# Test broker processes: outage of etcd, kill -9, full disk, system calls, exit codes.
+process: build-needs etcd
 	@$(SETUP)/strace.sh
 	@$(TEST) process
 
-clients: build-needs etcd peers ## Test real clients and Apache Kafka's tools against the binary
+# Test real clients and Apache Kafka's tools against the binary.
+clients: build-needs etcd peers
 	@$(TEST) clients
 
-cluster: build-needs etcd ## Test three brokers and an etcd that are killed, paused, disconnected and stopped under load
+# Test three brokers and an etcd that are killed, paused, disconnected and stopped under load.
+cluster: build-needs etcd
 	@$(SETUP)/python.sh
 	@$(SETUP)/java.sh
 	@$(SETUP)/go.sh
@@ -79,58 +98,76 @@ cluster: build-needs etcd ## Test three brokers and an etcd that are killed, pau
 	@$(SETUP)/faketime.sh
 	@$(TEST) cluster
 
-tiered: build-needs etcd ## Test tiered storage with an S3 server that is slow, away or wrong
+# Test tiered storage with an S3 server that is slow, away or wrong.
+tiered: build-needs etcd
 	@for peer in s3 python java kafka; do $(SETUP)/$$peer.sh || exit 1; done
 	@$(TEST) tiered
 
-## Other checks of .ci/run
+# --- Other checks of `make test-all`
 
-deny: ## Check the dependencies for banned crates, licences and sources
+# Check the workflows of GitHub.
+actionlint:
+	@$(SETUP)/actionlint.sh
+
+# Check the dependencies for banned crates, licences and sources.
+deny:
 	@$(SETUP)/deny.sh --workspace check --hide-inclusion-graph bans licenses sources
 
-image-sources: ## Test that the image's build gets each file that the last `make test` has read for the program, and no local data
+# Test that the image's build gets each file that the last `make test` has read for the program, and no local data.
+image-sources:
 	@tests/image/sources.sh "$${CARGO_TARGET_DIR:-target}/debug"
 	@tests/image/omissions.sh
 
-apt-locks: ## Test that the set-up waits for each of apt's locks
+# Test that the set-up waits for each of apt's locks.
+apt-locks:
 	@$(SETUP)/test-apt-locks.sh
 
-## Longer tests
+# --- Longer tests
 
-properties: build-needs ## Run the unit tests with a new seed (or KETCD_SEED=n), and 256 times TIMES=n (100) random cases per property
+# Run the unit tests with a new seed (or KETCD_SEED=n), and 256 times TIMES=n (100) random cases per property.
+properties: build-needs
 	@$(NEW_SEED); \
 	PROPTEST_CASES=$$((256 * $${TIMES:-100})) $(CARGO) test --locked --release --lib -- --skip sim::
 
-fuzz-smoke: build-needs ## Run each fuzz target for a minute with libFuzzer, on the stable toolchain
+# Run each fuzz target for a minute with libFuzzer, on the stable toolchain.
+fuzz-smoke: build-needs
 	@tests/fuzz/run.sh 60
 
-fuzz: build-needs ## Run one fuzz target (TARGET=batch; default: all) for FOR=n seconds (3600)
+# Run one fuzz target (TARGET=batch; default: all) for FOR=n seconds (3600).
+fuzz: build-needs
 	@tests/fuzz/run.sh $(or $(FOR),3600) $(TARGET)
 
-steps: build-needs ## Kill a broker and the commands after every step that changes something: nothing acknowledged is lost, and a repetition completes
+# Kill a broker and the commands after every step that changes something: nothing acknowledged is lost, and a repetition completes.
+steps: build-needs
 	@$(SETUP)/strace.sh
 	@KETCD_STEPS=1 $(TEST) crash_points
 	@$(MAKE) unit CRATE=storage ONLY=log::tests
 
-torture: build-needs ## Test damaged data directories: a new seed, TIMES=n (40) times as many random cases, and every pair of files
+# Test damaged data directories: a new seed, TIMES=n (40) times as many random cases, and every pair of files.
+torture: build-needs
 	@$(NEW_SEED); \
 	KETCD_TORTURE=$${TIMES:-40} $(CARGO) test --locked --release -p ketcd --test integration torture::
 
-hostile: build-needs ## Test malicious clients against a broker with 512 MiB, and their effect on a normal client
+# Test malicious clients against a broker with 512 MiB, and their effect on a normal client.
+hostile: build-needs
 	KETCD_TEST_LONG=1 $(CARGO) test --locked --release -p ketcd --test integration -- --nocapture --skip broker:: hostile::
 
-browser: build-needs ## Test the page in Chromium with 10,000 topics, and measure its cost; KETCD_BLESS=1 writes the README's picture
+# Test the page in Chromium with 10,000 topics, and measure its cost; KETCD_BLESS=1 writes the README's picture.
+browser: build-needs
 	@$(SETUP)/browser.sh
 	KETCD_TEST_LONG=1 $(CARGO) test --locked --release -p ketcd --test system -- --nocapture browser::
 
-groups-long: build-needs peers ## Test groups of real clients with ten times as many kills and rebalances
+# Test groups of real clients with ten times as many kills and rebalances.
+groups-long: build-needs peers
 	KETCD_TEST_LONG=1 $(CARGO) test --locked --test system -- groups::many groups::broker_crashes
 
-applications: build-needs etcd ## Test Flink's exactly-once sink and Debezium with PostgreSQL, on three brokers with SASL that are killed in turn
+# Test Flink's exactly-once sink and Debezium with PostgreSQL, on three brokers with SASL that are killed in turn.
+applications: build-needs etcd
 	@for peer in kafka applications; do $(SETUP)/$$peer.sh || exit 1; done
 	$(CARGO) test --locked --test manual -- applications::
 
-chaos: build-needs etcd ## Test random faults in that cluster; KETCD_CHAOS_{KILLS,PARTITIONS,PAUSES,OUTAGES,STORE,FLIPS,DISKS,NAMES,RECORDS,BANK,MINUTES} set the amount, KETCD_SEED repeats a run
+# Test random faults in that cluster; KETCD_CHAOS_{KILLS,PARTITIONS,PAUSES,OUTAGES,STORE,FLIPS,DISKS,NAMES,RECORDS,BANK,MINUTES} set the amount, KETCD_SEED repeats a run.
+chaos: build-needs etcd
 	@$(SETUP)/python.sh
 	@$(SETUP)/java.sh
 	@$(SETUP)/go.sh
@@ -143,99 +180,121 @@ chaos: build-needs etcd ## Test random faults in that cluster; KETCD_CHAOS_{KILL
 	KETCD_CHAOS_RECORDS=$${KETCD_CHAOS_RECORDS:-1000000} KETCD_CHAOS_BANK=$${KETCD_CHAOS_BANK:-1000000} \
 	$(CARGO) test --release -p ketcd --test system -- --nocapture chaos
 
-links: build-needs etcd ## Test every fault on every link, and print the clients' gaps (needs root); CELLS=text chooses, BROKER=kafka compares
+# Test every fault on every link, and print the clients' gaps (needs root); CELLS=text chooses, BROKER=kafka compares.
+links: build-needs etcd
 	@for peer in python java $(filter kafka,$(BROKER)); do $(SETUP)/$$peer.sh || exit 1; done
-	@$(foreach name,CELLS JOBS BROKER SETTINGS FOR,KETCD_LINKS_$(name)='$($(name))') \
+	@$(foreach name,CELLS JOBS BROKER SETTINGS TIMEOUTS FOR,KETCD_LINKS_$(name)='$($(name))') \
 	$(CARGO) test --locked --test manual -- --nocapture links::
 
-bank: ## Test 1,000,000 records in transactions with fewer random faults than `make chaos`, and no tiering; the same variables set the amounts
+# Test 1,000,000 records in transactions with fewer random faults than `make chaos`, and no tiering; the same variables set the amounts.
+bank:
 	@KETCD_CHAOS_KILLS=$${KETCD_CHAOS_KILLS:-15} KETCD_CHAOS_PARTITIONS=$${KETCD_CHAOS_PARTITIONS:-10} \
 	KETCD_CHAOS_PAUSES=$${KETCD_CHAOS_PAUSES:-8} KETCD_CHAOS_OUTAGES=$${KETCD_CHAOS_OUTAGES:-4} \
 	KETCD_CHAOS_FLIPS=$${KETCD_CHAOS_FLIPS:-4} KETCD_CHAOS_DISKS=$${KETCD_CHAOS_DISKS:-2} KETCD_CHAOS_STORE=$${KETCD_CHAOS_STORE:-0} \
 	KETCD_CHAOS_NAMES=$${KETCD_CHAOS_NAMES:-1} KETCD_CHAOS_RECORDS=$${KETCD_CHAOS_RECORDS:-100000} $(MAKE) chaos
 
-operators: build-needs etcd ## Test HISTORIES=n (200) histories of a random operator who meets accidents and restores backups; KETCD_SEED repeats a run
+# Test HISTORIES=n (200) histories of a random operator who meets accidents and restores backups; KETCD_SEED repeats a run.
+operators: build-needs etcd
 	@$(SETUP)/s3.sh
 	@$(SETUP)/faketime.sh
 	@$(NEW_SEED); \
 	KETCD_HISTORIES=$${HISTORIES:-200} $(CARGO) test --locked --test system -- operators::
 
-seeded: build-needs etcd ## Test that the cluster tests detect brokers with one guard disabled
+# Test that the cluster tests detect brokers with one guard disabled.
+seeded: build-needs etcd
 	$(CARGO) test --locked --features seeded-bugs --test system -- seeded
 
-instructions: build-needs ## Test with callgrind that a creation costs as much beside 20,000 topics as beside 2,000 (needs an idle machine)
+# Test with callgrind that a creation costs as much beside 20,000 topics as beside 2,000 (needs an idle machine).
+instructions: build-needs
 	@$(SETUP)/valgrind.sh
 	$(CARGO) test --locked --test manual -- --nocapture instructions::
 
-## Simulations
+# --- Simulations
 
 sim: build-needs ## Simulate a cluster: SEEDS=n seeds on all cores (from FROM=m), or one with its trace (SEED=x); BUG=.. disables a guard
 	@test=$${SEED:+one_seed_prints_its_trace}; KETCD_SIM_SEEDS=$${SEEDS:-100000} KETCD_SIM_FROM=$${FROM:-0} \
 	KETCD_SIM_SEED=$$SEED KETCD_SIM_BUG=$$BUG $(CARGO) test --release -p ketcd-service -- --nocapture sim::seeds::$${test:-long::many_seeds}
 
-sim-transactions: build-needs ## Simulate transactions, with the variables of sim
+# Simulate transactions, with the variables of sim.
+sim-transactions: build-needs
 	@test=$${SEED:+one_seed_prints_its_trace}; KETCD_SIM_SEEDS=$${SEEDS:-100000} KETCD_SIM_FROM=$${FROM:-0} \
 	KETCD_SIM_SEED=$$SEED KETCD_SIM_BUG=$$BUG $(CARGO) test --release -p ketcd-service -- --nocapture sim::transactions::seeds::$${test:-long::many_seeds}
 
-sim-tiering: build-needs ## Simulate the leaders of a tiered partition and their bucket, with the variables of sim
+# Simulate the leaders of a tiered partition and their bucket, with the variables of sim.
+sim-tiering: build-needs
 	@test=$${SEED:+one_seed_prints_its_trace}; KETCD_SIM_SEEDS=$${SEEDS:-100000} KETCD_SIM_FROM=$${FROM:-0} \
 	KETCD_SIM_SEED=$$SEED KETCD_SIM_BUG=$$BUG $(CARGO) test --release -p ketcd-service -- --nocapture sim::tiering::$${test:-long::many_seeds}
 
-sim-bugs: build-needs ## Measure how soon the simulation detects each seeded bug (BUG=.. for one)
+# Measure how soon the simulation detects each seeded bug (BUG=.. for one).
+sim-bugs: build-needs
 	@KETCD_SIM_FROM=0 KETCD_SIM_BUG=$$BUG $(CARGO) test --release -p ketcd-service -- --nocapture --test-threads=1 every_seeded_bug_is_found
 
-## Other platforms and versions
+# --- Other platforms and versions
 
-kubernetes: build etcd ## Test the manifests on a Kubernetes with three nodes on this machine: pods and nodes fail under load (needs root)
+# Test the manifests on a Kubernetes with three nodes on this machine: pods and nodes fail under load (needs root).
+kubernetes: build etcd
 	@for peer in python java go kafka kcat s3 deploy kubernetes; do $(SETUP)/$$peer.sh || exit 1; done
 	$(CARGO) test --locked --no-run --test manual
 	@tests/kubernetes/run.sh
 
-arm: build-needs ## Cross-compile for 64-bit Arm, and test the README's first commands and a kill and restart under emulation
+# Cross-compile for 64-bit Arm, and test the README's first commands and a kill and restart under emulation.
+arm: build-needs
 	@$(SETUP)/arm.sh
 	CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc $(CARGO) build --release --locked --target aarch64-unknown-linux-gnu
 	@tests/arm/run.sh "$${CARGO_TARGET_DIR:-target}/aarch64-unknown-linux-gnu/release/ketcd"
 
-upgrades: build-needs etcd ## Test a rolling upgrade from each released version (or EARLIER=commit) to this one, back, and again, under load
+# Test a rolling upgrade from each released version (or EARLIER=commit) to this one, back, and again, under load.
+upgrades: build-needs etcd
 	@for peer in python java; do $(SETUP)/$$peer.sh || exit 1; done
 	@failed=; for commit in $(or $(EARLIER),$(RELEASED)); do \
 		$(SETUP)/earlier.sh $$commit && KETCD_EARLIER=$$($(SETUP)/earlier.sh $$commit --where) \
 		$(CARGO) test --locked --test manual -- --nocapture upgrades:: || failed="$$failed $$commit"; \
 	done; [ -z "$$failed" ] || { echo "FAILED: upgrades from$$failed"; exit 1; }
 
-record-release: build-needs ## Add a released version (COMMIT=commit) to tests/released: a data directory that it writes, and its commands and answers
+# Add a released version (COMMIT=commit) to tests/released: a data directory that it writes, and its commands and answers.
+record-release: build-needs
 	@$(SETUP)/earlier.sh $(COMMIT)
 	KETCD_RECORD_RELEASE=$(COMMIT) KETCD_EARLIER=$$($(SETUP)/earlier.sh $(COMMIT) --where) \
 	$(CARGO) test --locked --test integration -- released::record::
 
-## Measurements
+# --- Measurements
 
-bench: build-needs ## Run the criterion benchmarks
-	$(CARGO) bench --locked -p ketcd
+bench: build-needs ## Run the benchmarks
+	$(CARGO) bench --locked -p micro -p ketcd
 
-bench-failover: build-needs etcd ## Measure the gap between acknowledgements at a fault, and the cost of many partitions (three brokers)
+# Measure the gap between acknowledgements at a fault, and the cost of many partitions (three brokers).
+bench-failover: build-needs etcd
 	$(CARGO) bench --locked -p ketcd --bench failover
 
-bench-peers: dist etcd ## Measure ketcd and Apache Kafka in turns, and the costs of the machine itself (an hour for each of five rounds); RUNS="application- large" chooses
+# Measure ketcd and Apache Kafka in turns, and the costs of the machine itself (an hour for each of five rounds); RUNS="application- large" chooses.
+bench-peers: dist etcd
 	@for peer in python kafka; do $(SETUP)/$$peer.sh || exit 1; done
 	KETCD_BENCH_BROKER=$(CURDIR)/target/dist/ketcd $(CARGO) bench --locked -p ketcd --bench peers -- $(RUNS)
 
-bench-topics: build-needs etcd ## Measure three brokers with many topics, and Apache Kafka (30 minutes); RUNS="ketcd:100000 kafka:1000" chooses
+# Measure three brokers with many topics, and Apache Kafka (30 minutes); RUNS="ketcd:100000 kafka:1000" chooses.
+bench-topics: build-needs etcd
 	@$(SETUP)/kafka.sh
 	$(CARGO) bench --locked -p ketcd --bench topics -- $(RUNS)
 
-bench-tiered: dist ## Measure tiered storage, beside Apache Kafka (25 GB of disk); RUNS="read replica scale=0.1 rounds=1 kafka=0" chooses
+# Measure tiered storage, beside Apache Kafka (25 GB of disk); RUNS="read replica scale=0.1 rounds=1 kafka=0" chooses.
+bench-tiered: dist
 	@for peer in kafka s3; do $(SETUP)/$$peer.sh || exit 1; done
 	KETCD_BENCH_BROKER=$(CURDIR)/target/dist/ketcd $(CARGO) bench --locked -p ketcd --bench tiered -- $(RUNS)
 
-bench-instructions: build-needs ## Count the broker's instructions for a request with callgrind
+# Count the broker's instructions for a request with callgrind.
+bench-instructions: build-needs
 	@$(SETUP)/valgrind.sh
 	benches/instructions.sh
 
-## Set-up and help
+# --- Set-up and help
 
-peers: ## Install the clients and servers that the tests use
+# Install the clients and servers that the tests use.
+peers:
 	@for peer in kcat strace faketime python node browser java kafka apicurio go deploy s3; do $(SETUP)/$$peer.sh || exit 1; done
+
+smoke-peers:
+	@$(SETUP)/etcd.sh debian
+	@for peer in python java go deploy s3; do $(SETUP)/$$peer.sh || exit 1; done
 
 etcd:
 	@[ ! -x $(SETUP)/etcd.sh ] || $(SETUP)/etcd.sh || echo "setup: tests that need a missing etcd version will be skipped"
@@ -244,4 +303,5 @@ build-needs:
 	@$(SETUP)/build.sh
 
 help: ## Print this list
-	@awk -F ':.*## ' '/^## / { printf "\n%s\n", substr($$0, 4) } /^[a-z-]+:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' Makefile
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' Makefile
+	@printf '\nEach change must pass .ci/run. tests/README.md has the other targets.\n'

@@ -15,5 +15,6 @@ mod hostile;
 mod metadata;
 mod metadata_broker;
 mod released;
+mod scripts;
 mod server;
 mod torture;

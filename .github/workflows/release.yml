@@ -1,4 +1,4 @@
-# Builds the files of a release. Each step is a target that also runs on a developer's machine: `make release`.
+# Builds the files of a release, if all tests pass. Each step is a target that also runs on a developer's machine: `make release`.
 name: release
 on:
   push:
@@ -8,7 +8,10 @@ permissions:
 env:
   TAG: ${{ github.ref_name }}
 jobs:
+  test:
+    uses: ./.github/workflows/test.yml
   build:
+    needs: test
     strategy:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
@@ -22,6 +25,7 @@ jobs:
       STORAGE_DRIVER: vfs
     steps:
       - uses: actions/checkout@v4
+      - uses: Swatinem/rust-cache@v2
       - run: make release-program release-images
       - uses: actions/upload-artifact@v4
         with:

@@ -1,18 +1,22 @@
-# Runs what a change must pass.
+# Runs what each change must pass; at night, by hand and for a release, all tests.
 name: test
 on:
   push:
-    branches: ["**"]
+    branches: [main]
   pull_request:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+  workflow_call:
 permissions:
   contents: read
 concurrency:
-  group: test-${{ github.ref }}
+  group: test-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: true
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 120
     # The set-up installs Debian's packages. Network namespaces, loop devices and control groups need the privileges.
     container:
       image: rust:1.95-bookworm
@@ -20,6 +24,8 @@ jobs:
       options: --privileged --init --cgroupns=host
     env:
       KETCD_PEERS: /var/cache/ketcd-peers
+      # A workflow that is called sees the event of its caller: for a release, the push of a tag.
+      SCOPE: ${{ (github.event_name == 'pull_request' || (github.event_name == 'push' && github.ref_type == 'branch')) && 'change' || 'all' }}
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
@@ -29,7 +35,7 @@ jobs:
       - uses: actions/setup-node@v4
         with:
           node-version: 20
-      # The set-up takes MinIO and cargo-deny from conda-forge.
+      # The set-up takes MinIO, cargo-deny and actionlint from conda-forge.
       - uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
@@ -46,5 +52,11 @@ jobs:
       - uses: actions/cache@v4
         with:
           path: /var/cache/ketcd-peers
-          key: peers-${{ hashFiles('tests/setup/*', 'tests/**/pom.xml', 'tests/**/go.sum', 'tests/**/package-lock.json', 'tests/**/requirements.txt') }}
-      - run: .ci/run
+          key: peers-${{ env.SCOPE }}-${{ hashFiles('tests/setup/*', 'tests/**/pom.xml', 'tests/**/go.sum', 'tests/**/package-lock.json', 'tests/**/requirements.txt') }}
+      - uses: Swatinem/rust-cache@v2
+        with:
+          cache-on-failure: true
+      - if: env.SCOPE == 'change'
+        run: .ci/run
+      - if: env.SCOPE == 'all'
+        run: make test-all

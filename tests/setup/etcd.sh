@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs the etcd servers for the tests, and prints their paths.
+# Installs the etcd servers for the tests, and prints their paths. `etcd.sh debian` installs only the first.
 #
 #   debian  etcd-server and etcd-client of the distribution (3.4.x on Debian 12: the oldest version that is tested)
 #   current etcd, etcdctl and etcdutl 3.7.3, built from their Go modules into $KETCD_PEERS/etcd-3.7.3/
@@ -74,7 +74,7 @@ build_current() {
 }
 
 install_debian || missing=1
-build_current || missing=1
+[ "${1:-}" = debian ] || build_current || missing=1
 
 if [ -x /usr/bin/etcd ]; then
   echo "etcd debian  /usr/bin/etcd ($(/usr/bin/etcd --version | sed -n '1s/.*: //p'))"

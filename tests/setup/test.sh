@@ -1,21 +1,29 @@
 #!/usr/bin/env bash
 # Builds and runs sets of tests side by side. Prints the seconds of each set, the 20 slowest tests and the totals.
 #   test.sh short    `make test`
+#   test.sh smoke    the long tests that smoke.txt names
 #   test.sh long     the rest of `make test-all`
-#   test.sh SET...   all tests of these sets
-# The output of each set stays in target/test-reports, in a folder with the name of the first argument.
+#   test.sh SET      all tests of a set
+# Arguments can be combined. The output of each set stays in target/test-reports, in a folder with the name of the first argument.
 # shellcheck source=tests/setup/lib.sh
 . "$(dirname "$0")/lib.sh"
 cd "$repository" || exit
-[[ $* =~ ^[a-z_]+(\ [a-z_]+)*$ ]] || die "usage: test.sh short | long | SET..."
+[[ $* =~ ^[a-z_]+(\ [a-z_]+)*$ ]] || die "usage: test.sh (short | smoke | long | SET)..."
 
-# The tests that `make test` leaves out, as `PROGRAM NAME`: those of the program `system`, and those in a module of one of these names.
-long='^system |::(long|etcd_3_4|etcd_3_7)::'
+# The tests that `make test` leaves out, as `PROGRAM NAME`: those of the programs `system` and `fuzz`, and those in a module of one of these names.
+long='^(system|fuzz) |::(long|etcd_3_4|etcd_3_7)::'
 # These sets take longest, so they start first.
 first=(clients cluster process sim unit-storage unit-coordination crash_points)
 # Most tests wait, so more of them run than there are cores. Those that need the processor queue for it (`Weight` of the harness).
 sets_at_once=$(($(nproc) + 1))
 tests_at_once=6
+
+wanted=" $* "
+smoke=
+if [[ $wanted = *" smoke "* ]]; then
+    smoke=$(awk '!/^#/ { printf "%s ", $1 }' tests/setup/smoke.txt)
+    export KETCD_TEST_ETCD=${KETCD_TEST_ETCD:-debian}
+fi
 
 mkdir -p "${CARGO_TARGET_DIR:-target}/test-reports"
 reports=$(realpath "${CARGO_TARGET_DIR:-target}/test-reports")/$1
@@ -29,24 +37,24 @@ touch "$reports"/{skipped,queued}
 
 # Prints the paths of the test programs.
 build() {
-    local targets=(--lib --test integration --test request_guard --test fuzz)
-    [ "$1" = short ] || targets+=(--test system)
+    local targets=(--lib --test integration --test request_guard)
+    [ "$wanted" = " short " ] || targets+=(--test system)
+    [[ ! $wanted =~ \ (long|fuzz)\  ]] || targets+=(--test fuzz)
     "${CARGO:-cargo}" test --locked --no-run --message-format json-render-diagnostics "${targets[@]}" |
         sed -n 's/.*"executable":"\([^"]*\/deps\/[^"]*\)".*/\1/p'
 }
 
-# choose PROGRAM WANTED...: adds the wanted tests of a program to the file SET.tests, whose first line is the program.
+# choose PROGRAM: adds the wanted tests of a program to the file SET.tests, whose first line is the program.
 choose() {
     local program=$1 name
     name=$(basename "$program")
-    shift
-    "$program" --list | awk -v program="$program" -v name="${name%-*}" -v wanted=" $* " -v long="$long" -v reports="$reports" '
+    "$program" --list | awk -v program="$program" -v name="${name%-*}" -v wanted="$wanted$smoke" -v long="$long" -v reports="$reports" '
         sub(/: test$/, "") {
             split($0, path, "::")
             if (name ~ /^ketcd_/) set = path[1] == "sim" ? "sim" : "unit"
             else set = name == "integration" || name == "system" ? path[1] : name
             kind = (name " " $0) ~ long ? "long" : "short"
-            if (!index(wanted, " " set " ") && !index(wanted, " " kind " ")) next
+            if (!index(wanted, " " set " ") && !index(wanted, " " kind " ") && !index(wanted, " " $0 " ")) next
             # The unit tests of each crate are a program of their own.
             if (set == "unit") set = "unit-" substr(name, length("ketcd_") + 1)
             file = reports "/" set ".tests"
@@ -91,11 +99,14 @@ print_failures() {
 
 count() { awk -v what="$1" '/^test result: / { for (i = 1; i < NF; i++) if ($(i + 1) ~ "^" what) n += $i } END { print n + 0 }' "$reports"/*.log; }
 
-programs=$(build "$1")
+programs=$(build)
 printf 'built in %d s\n' $SECONDS
-while read -r program; do choose "$program" "$@"; done <<<"$programs"
+while read -r program; do choose "$program"; done <<<"$programs"
 for set in "$@"; do
-    [[ $set = short || $set = long || $set = unit || -f $reports/$set.tests ]] || die "no set of tests is called $set: see tests/README.md"
+    [[ $set =~ ^(short|smoke|long|unit)$ || -f $reports/$set.tests ]] || die "no set of tests is called $set: see tests/README.md"
+done
+for test in $smoke; do
+    grep -qsxF "$test" "$reports/${test%%::*}.tests" || die "tests/setup/smoke.txt names a test that does not exist: $test"
 done
 
 mapfile -t sets < <({ printf '%s\n' "${first[@]}"; basename -s .tests "$reports"/*.tests; } | awk '!seen[$0]++')

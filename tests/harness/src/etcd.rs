@@ -13,13 +13,23 @@ use crate::{Ports, Wait, directory, peers};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The version of etcd.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Release {
     /// Debian's 3.4, which is end of life.
     Debian,
     /// The version that `tests/setup/etcd.sh` builds.
-    #[default]
     Current,
+}
+
+impl Default for Release {
+    /// The version for tests that name none. The smoke tests choose Debian's, which takes no minutes to build.
+    fn default() -> Self {
+        match std::env::var("KETCD_TEST_ETCD").as_deref() {
+            Ok("debian") => Self::Debian,
+            Ok("current") | Err(_) => Self::Current,
+            Ok(other) => panic!("KETCD_TEST_ETCD is debian or current, not {other:?}"),
+        }
+    }
 }
 
 impl Release {
@@ -71,7 +81,7 @@ pub struct Options {
 impl Default for Options {
     fn default() -> Self {
         let hosts = vec![Host::default()];
-        Self { release: Release::Current, hosts, arguments: Vec::new(), tls: false, production: false }
+        Self { release: Release::default(), hosts, arguments: Vec::new(), tls: false, production: false }
     }
 }
 
