@@ -27,6 +27,8 @@ case ${1:-} in
     program) archive "ketcd-$version-$platform.tar.gz" LICENSE README.md -C "$target/dist" ketcd ;;
     images)
         has buildah || apt_install buildah || die "the images need buildah"
+        # This needs no container runtime, and so also works within a container.
+        export BUILDAH_ISOLATION=${BUILDAH_ISOLATION:-chroot}
         image ketcd
         image ketcd-kafka --target kafka
         ;;

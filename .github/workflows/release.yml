@@ -21,7 +21,6 @@ jobs:
       image: rust:1.95-bookworm
       options: --privileged
     env:
-      BUILDAH_ISOLATION: chroot
       STORAGE_DRIVER: vfs
     steps:
       - uses: actions/checkout@v4

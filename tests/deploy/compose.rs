@@ -84,7 +84,7 @@ fn voter_with_an_earlier_volume_refuses_the_cluster_that_the_others_have_founded
     services.ok("up 1; up 2; up 3; cub kafka-ready -b kafka1:9092 3 120 && crash 1 && crash 2 && crash 3");
 
     services.ok("rm -r /data2 /data3; up 2; up 3; healthy 2");
-    services.exec("up 1", "belongs to an earlier cluster");
+    services.fails("up 1; wait $(pid 1)", 78, "belongs to an earlier cluster");
 }
 
 #[test]

@@ -99,7 +99,7 @@ fn tests_and_lints_both_run_to_their_end_and_either_fails_the_whole() {
     assert_eq!(checkout.ok(check), all);
 
     checkout.ok("touch target/first");
-    assert_eq!(checkout.fails(check, "FAILED: tests:"), all);
+    assert_eq!(checkout.fails(check, "FAILED: tests or their set-up:"), all);
 
     checkout.ok("mv target/first target/lint");
     assert_eq!(checkout.fails(check, "FAILED: lints:"), all);

@@ -12,7 +12,7 @@ set +m
 trap 'rm -f "$log"; kill -- -$lints 2>/dev/null || true' EXIT
 
 failed=()
-"$@" || failed+=(tests)
+"$@" || failed+=("tests or their set-up")
 wait $lints || failed+=(lints)
 
 # Hundreds of names of crates would push the failures out of a shortened log.

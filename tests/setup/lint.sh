@@ -10,7 +10,9 @@ cargo=${CARGO:-cargo}
 # A build directory of its own lets this run beside the tests.
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-target}/lint
 
-"$cargo" test --locked --quiet --package tidy
+# The other checks run also after a failure of this one, so that one run shows both.
+tidy=0
+"$cargo" test --locked --quiet --package tidy || tidy=$?
 
 # The compiler finds the unused dependencies of a library (`unused_crate_dependencies`), but not those of its tests.
 check_dev_dependencies() {
@@ -38,3 +40,5 @@ clippy --test manual
 
 # With the whole workspace, the dependencies have the features with which clippy has checked them.
 RUSTDOCFLAGS="-D warnings" "$cargo" doc --locked --workspace --features seeded-bugs --lib --no-deps --keep-going --document-private-items
+
+exit $tidy

@@ -21,7 +21,8 @@ tests_at_once=6
 wanted=" $* "
 smoke=
 if [[ $wanted = *" smoke "* ]]; then
-    smoke=$(awk '!/^#/ { printf "%s ", $1 }' tests/setup/smoke.txt)
+    smoke="$(sed 's/#.*//' tests/setup/smoke.txt | tr -s '[:space:]' ' ') "
+    [[ $smoke = *::* ]] || die "tests/setup/smoke.txt names no test"
     export KETCD_TEST_ETCD=${KETCD_TEST_ETCD:-debian}
 fi
 
