@@ -18,7 +18,7 @@ tidy=0
 check_dev_dependencies() {
     local package=$1 crates crate
     shift
-    crates=$("$cargo" tree --locked --edges dev --depth 1 --prefix none --package "$package" | awk '$1 !~ /^ketcd/ { print $1 }')
+    crates=$("$cargo" tree --locked --edges dev --depth 1 --prefix none --package "$package" | awk 'NR > 1 && $1 !~ /^ketcd/ { print $1 }')
     for crate in $crates; do
         # A name in a comment or a string does not count.
         grep -rqE --include='*.rs' "^([^/\"]|\"[^\"]*\")*\b${crate//-/_}::" "$@" ||
