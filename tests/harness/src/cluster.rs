@@ -19,7 +19,7 @@ pub const SESSION_TTL: Duration = Duration::from_secs(4);
 pub const DEFAULT_SESSION_TTL: Duration = Duration::from_secs(9);
 /// `replica.lag.time.max.ms` in tests of followers that lag. On a busy machine, any follower may then leave an ISR.
 pub const REPLICA_LAG: Duration = Duration::from_secs(4);
-const LONG_REPLICA_LAG: Duration = Duration::from_secs(600);
+pub(crate) const LONG_REPLICA_LAG: Duration = Duration::from_secs(600);
 /// The keys of the cluster in etcd.
 pub const PREFIX: &str = "/ketcd/ketcd/";
 /// Size of a broker's disk image. The file is sparse: only written blocks take space.

@@ -6,10 +6,11 @@
 use std::time::Duration;
 
 use super::cells::{Cell, Fault};
-use crate::cluster::DEFAULT_SESSION_TTL;
+use crate::Broker;
+use crate::cluster::{DEFAULT_SESSION_TTL, LONG_REPLICA_LAG};
 
-/// Longer than a fault lasts, and the most that ketcd accepts for a lease and librdkafka for a request.
-const OUT_OF_REACH: Duration = Duration::from_secs(300);
+/// The most that librdkafka accepts, and longer than a fault lasts.
+const LONGEST_REQUEST: Duration = Duration::from_secs(300);
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Timeouts {
@@ -32,12 +33,12 @@ impl Timeouts {
             return Self::DEFAULT;
         }
 
-        let mut timeouts = Self { replica_lag: OUT_OF_REACH, ..Self::DEFAULT };
+        let mut timeouts = Self { replica_lag: LONG_REPLICA_LAG, ..Self::DEFAULT };
         if !needs_lease(cell) {
-            timeouts.session_ttl = OUT_OF_REACH;
+            timeouts.session_ttl = Broker::LONGEST_LEASE;
         }
         if cell.silent_broker().is_none() {
-            timeouts.request = Some(OUT_OF_REACH);
+            timeouts.request = Some(LONGEST_REQUEST);
         }
         timeouts
     }
