@@ -2,8 +2,9 @@
 # Counts the brokers' instructions per request with callgrind. Unlike times they do not depend on what else the machine does. The
 # kernel's are not included. The profiles stay in target/bench-instructions: `callgrind_annotate target/bench-instructions/requests.1`.
 # `benches/instructions.sh BINARY` counts those of another ketcd.
-set -euo pipefail
-cd "$(dirname "$0")/.."
+# shellcheck source=tests/setup/lib.sh
+. "$(dirname "$0")/../tests/setup/lib.sh"
+cd "$repository" || exit
 
 [ $# -gt 0 ] || cargo build --release --locked
 program=${1:-target/release/ketcd}
@@ -18,7 +19,7 @@ start() {
         "$program" dev --data "$results/data" --set etcd.session.ttl=5m "$@" >"$results/broker.out" 2>&1 &
     pid=$!
     trap stop EXIT
-    timeout 120 grep -q '^ready' <(tail -f --pid=$pid -n +1 "$results/broker.out")
+    wait_until_ready $pid "$results/broker.out"
     address=$(awk '$1 == "kafka" { print $2 } $1 == "node" && $2 == 1 { print $3 }' "$results/broker.out")
     mapfile -t brokers < <(pgrep --parent $pid || echo $pid)
 }
@@ -29,6 +30,9 @@ stop() {
     wait "$pid" || true
     rm -rf "$results/data" "$results"/profile.*
 }
+
+# Runs a command, and prints its messages only if it fails.
+quietly() { "$@" 2>"$results/messages" || fail "$*: $(cat "$results/messages")"; }
 
 # counted NAME COMMAND: runs the command and keeps the profiles of the brokers meanwhile; sets `instructions`.
 counted() {
@@ -50,9 +54,9 @@ counted() {
 produce() {
     local name=$1 title=$2 records=$3 requests
     shift 3
-    local command=("$program" perf produce -b "$address" --topic "$name" --warmup 0s -o json "$@" --records)
-    "${command[@]}" $((records * 200)) >"$results/$name.json" 2>/dev/null
-    counted "$name" "${command[@]}" $((records * 2000)) >"$results/$name.json" 2>/dev/null
+    local command=(quietly "$program" perf produce -b "$address" --topic "$name" --warmup 0s -o json "$@" --records)
+    "${command[@]}" $((records * 200)) >"$results/$name.json"
+    counted "$name" "${command[@]}" $((records * 2000)) >"$results/$name.json"
     requests=$(sed -n 's/.*"requests": *\([0-9]*\).*/\1/p' "$results/$name.json" | head -1)
     printf '| %s | %s |\n' "$title" $((instructions / requests))
 }
@@ -60,8 +64,8 @@ produce() {
 # fetch NAME TITLE PARTITIONS RECORDS REQUESTS session|no-session: the records are in the middle partition.
 fetch() {
     local name=$1 title=$2 partitions=$3 records=$4 requests=$5 mode=$6 id
-    "$program" topic create "$name" -p "$partitions" -b "$address" --timeout 2m >/dev/null 2>&1
-    seq "$records" | "$program" topic produce "$name" -p $((partitions / 2)) -b "$address" >/dev/null 2>&1
+    quietly "$program" topic create "$name" -p "$partitions" -b "$address" --timeout 2m >/dev/null
+    seq "$records" | quietly "$program" topic produce "$name" -p $((partitions / 2)) -b "$address" >/dev/null
     id=$("$program" topic describe "$name" -b "$address" -o json | sed -n 's/.*"id": *"\([^"]*\)".*/\1/p' | head -1)
 
     python3 benches/fetches.py "$address" "$id" "$partitions" 2 "$mode"

@@ -7,7 +7,6 @@ need_package kcat kcat
 cargo=${CARGO:-cargo}
 work=$(mktemp -d)
 trap 'jobs -p | xargs --no-run-if-empty kill; wait; rm -rf "$work"' EXIT
-fail() { echo "FAILED: $*" >&2; exit 1; }
 
 # No registry has our crates, so cargo is told to take the unpacked packages in their place.
 unpack() {
@@ -27,7 +26,7 @@ produce_and_consume() {
     touch "$root/output"
     env -i "$root/bin/ketcd" dev --port 0 --data "$root/data" --topic hello >"$root/output" 2>&1 &
     broker=$!
-    timeout 120 grep -q '^ready' <(tail -f --pid=$broker -n +1 "$root/output") || fail "$root: $(cat "$root/output")"
+    wait_until_ready $broker "$root/output"
     address=$(awk '$1 == "kafka" { print $2 }' "$root/output")
 
     echo hi | timeout 120 kcat -P -b "$address" -t hello
@@ -40,7 +39,8 @@ produce_and_consume() {
 }
 
 cd "$work"
-export CARGO_TARGET_DIR=$work/target
+# A package has no profiles of the workspace, and debug information would slow its verification.
+export CARGO_TARGET_DIR=$work/target CARGO_PROFILE_DEV_DEBUG=false
 git clone --quiet "$repository" clone
 
 "$cargo" package --locked --manifest-path clone/Cargo.toml

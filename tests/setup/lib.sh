@@ -9,7 +9,13 @@ mkdir -p "$peers"
 
 say() { printf 'setup: %s\n' "$*"; }
 die() { printf 'setup: %s\n' "$*" >&2; exit 1; }
+fail() { echo "FAILED: $*" >&2; exit 1; }
 has() { command -v "$1" >/dev/null 2>&1; }
+
+# wait_until_ready PID FILE: waits until the `ketcd dev` that prints to this file serves clients.
+wait_until_ready() {
+    timeout 120 grep -q '^ready' <(tail -f --pid="$1" -n +1 "$2") || fail "the broker is not ready: $(cat "$2")"
+}
 
 # Takes the lock of a peer, so that parallel `make` runs do not install it at the same time.
 take_turns() {
