@@ -4,11 +4,11 @@ use ketcd::log::format::checkpoint::{
     MetaProperties, decode_clean_shutdown, decode_epochs, decode_offsets, decode_partition_metadata,
     encode_clean_shutdown, encode_epochs, encode_offsets, encode_partition_metadata,
 };
-use ketcd::log::format::index::{OffsetIndex, decode_times, encode_times};
+use ketcd::log::format::index::{self, OffsetEntry, TimeEntry};
 use ketcd::log::producer_snapshot;
 
 /// Size of the indexed segment, in bytes and in offsets.
-const SEGMENT_END: u32 = 1 << 20;
+const SEGMENT_END: OffsetEntry = OffsetEntry { relative_offset: 1 << 20, position: 1 << 20 };
 
 pub fn run(data: &[u8]) {
     let Some((kind, data)) = data.split_first() else { return };
@@ -43,12 +43,12 @@ pub fn run(data: &[u8]) {
             assert_eq!(again.describe(), producers.describe());
         }
         6 => {
-            let Some(entries) = OffsetIndex::decode(data, SEGMENT_END, SEGMENT_END) else { return };
+            let Some(entries) = index::decode::<OffsetEntry>(data, SEGMENT_END) else { return };
             assert!(entries.is_sorted_by_key(|entry| (entry.relative_offset, entry.position)));
         }
         _ => {
-            let Some(entries) = decode_times(data, SEGMENT_END) else { return };
-            assert_eq!(decode_times(&encode_times(&entries), SEGMENT_END), Some(entries));
+            let Some(entries) = index::decode::<TimeEntry>(data, SEGMENT_END) else { return };
+            assert_eq!(index::decode(&index::encode(&entries), SEGMENT_END), Some(entries));
         }
     }
 }

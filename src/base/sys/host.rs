@@ -30,13 +30,6 @@ pub fn limits() -> Limits {
     Limits { open_files, maps }
 }
 
-/// Bytes of files that are mapped and count as memory of this process; 0 if the kernel does not provide the value.
-pub fn mapped_file_bytes() -> u64 {
-    let sizes = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
-    let pages = sizes.split_ascii_whitespace().nth(2).and_then(|pages| pages.parse::<u64>().ok());
-    pages.unwrap_or_default().saturating_mul(rustix::param::page_size() as u64)
-}
-
 /// Whether Linux delays writes into the page cache, or soon will, because too many written pages wait for the disk. Costs about 50 us.
 pub fn writes_wait_for_disk() -> bool {
     are_writes_delayed(&std::fs::read_to_string("/proc/vmstat").unwrap_or_default())

@@ -148,10 +148,9 @@
 //! - **S4** After the first failed write or sync, nothing is written to a directory before a restart: the kernel may have dropped the
 //!   pages.
 //! - **S5** With `ketcd.flush=ack` only what is synced counts for the HW.
-//! - **S6** Indexes, snapshots and checkpoints can be rebuilt from the log. They are replaced as a whole, and a damaged one is treated as
-//!   missing.
-//! - **S7** The synced part of a log is known. The rest is checked batch by batch at the start, and truncated at the first incomplete
-//!   batch.
+//! - **S6** Indexes, snapshots and checkpoints can be rebuilt from the log. A damaged one is treated as missing.
+//! - **S7** The synced part of a log is known. What a crash may have left incomplete is checked batch by batch at the start, and
+//!   truncated at the first incomplete batch.
 //! - **S8** The checksum of a batch does not cover offsets, lengths and epochs: they are compared with the neighbouring batches.
 //! - **S9** Damage below the HW is not truncated: the replica gives up its leadership and fetches the records from another one. The last
 //!   copy stays offline until an operator decides.
@@ -163,6 +162,8 @@
 //! - **S15** Ages are measured by the median of the brokers' clocks, or by the earlier of two. A jump counts only when it has lasted.
 //! - **S16** Retention and compaction remove records only when etcd has just confirmed their settings, and no broker refuses that etcd. In an
 //!   outage, all other brokers must say that they lack etcd too, and know no later change.
+//! - **S17** A log lists its segments, and the points at which recovery and truncation can begin. A row is written after what it describes,
+//!   and removed before that changes. After a power failure, rows count only up to the recovery point. A missing row is never damage.
 //!
 //! - **R1** Only committed records of decided transactions are copied to the bucket.
 //! - **R2** A local record is evicted only when a confirmed manifest has it, and the store has just shown that manifest and its remote segment.

@@ -51,6 +51,7 @@ pub use dirs::{DirectoryInfo, LogDirs};
 pub use error::{AppendError, OpenError, ReadError, RecordRefusal, RefusedRecord, Unusable};
 pub use log_dir::gate::{PastRemoval, Permit};
 pub use log_dir::hang::Hang;
+pub use log_dir::identity::invalidate_segment_lists;
 pub use log_dir::settings_check::SettingsChecks;
 pub use log_dir::strays::{Extent, MAY_COME_BACK, SetAsideNote};
 pub use log_dir::{LogDirsOptions, LogOptions, ScrubOptions};

@@ -111,7 +111,7 @@ keys! {
         accept_moved: bool = "log.dirs.accept.moved = false (boolean ketcd see=log.dirs,node.id)";
         /// Interval between checks for segments to delete.
         log_retention_check_interval_ms: Millis = "log.retention.check.interval.ms = 300000 (long >=1)";
-        /// Interval between scrubs, which read all closed segments to find damaged records. 0: never.
+        /// Interval between scrubs, which read all segments to find damaged records. 0: never.
         log_scrub_interval_ms: Millis = "log.scrub.interval.ms = 604800000 (long >=0 ketcd)";
         /// Maximum bytes per second that a scrub reads.
         log_scrub_bytes_per_second: u64 = "log.scrub.io.max.bytes.per.second = 20971520 (long >=1 bytes ketcd)";

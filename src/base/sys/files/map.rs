@@ -74,6 +74,11 @@ impl Map {
         pages::populate(self.part(range))
     }
 
+    /// See [`pages::expect_random_reads`].
+    pub fn expect_random_reads(&self) {
+        pages::expect_random_reads(&self.bytes);
+    }
+
     /// See [`pages::deactivate`].
     pub(super) fn deactivate(&self, range: Range<usize>) {
         pages::deactivate(self.part(range));

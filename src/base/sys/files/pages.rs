@@ -51,6 +51,13 @@ pub(super) fn deactivate(bytes: &[u8]) {
     }
 }
 
+/// Makes Linux load only those pages of `bytes` that are needed. A failure has no effect.
+pub(super) fn expect_random_reads(bytes: &[u8]) {
+    if !bytes.is_empty() {
+        let _ = advise(bytes, libc::MADV_RANDOM);
+    }
+}
+
 /// Only for advice that changes no contents.
 fn advise(bytes: &[u8], advice: libc::c_int) -> io::Result<()> {
     let (start, length) = from_page(bytes);

@@ -148,6 +148,24 @@ impl Volume {
         }
     }
 
+    /// Makes `bytes` all that a file has from `position` on, without a sync: for data that can be rebuilt. Creates the file if it does not exist.
+    /// Returns its size before.
+    pub fn replace_end(self: &Arc<Self>, path: &str, position: u64, bytes: &[u8]) -> io::Result<u64> {
+        let file = if_present(self.open_to_change(path))?.map_or_else(|| self.create_file(path), Ok)?;
+        let size = file.size()?;
+        if size > position {
+            self.faults.before_step()?;
+            file.set_size(position)?;
+        }
+
+        if !bytes.is_empty() {
+            let _call = self.pending.begin("write");
+            // A part of the bytes would hide those that a later call appends.
+            file.write_at(bytes, position).inspect_err(|_| drop(file.set_size(position.min(size))))?;
+        }
+        Ok(size)
+    }
+
     /// Replaces a file as a whole: after a crash it has either its old or its new content (rule S6).
     pub fn write_atomically(&self, path: &str, bytes: &[u8]) -> io::Result<()> {
         let _call = self.pending.begin("fsync");

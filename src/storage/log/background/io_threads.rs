@@ -11,8 +11,12 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use tokio::runtime::{Builder, Runtime};
+use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use crate::types::{MaybeFuture, task};
+
+/// A network volume needs milliseconds for a sync, but serves many at once.
+pub(in crate::log) const SYNC_THREADS: usize = 32;
 
 /// Kinds of work. They do not wait for each other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,6 +37,12 @@ pub(in crate::log) enum Work {
     /// Look-ups of offsets by time, which decompress batches.
     LookUp,
     Sync,
+    /// Closing logs, which syncs them. Thousands may wait, and must not delay the syncs for which clients wait.
+    Close,
+    /// Writing index entries and points of active segments.
+    Index,
+    /// Writing a checkpoint for many logs.
+    Checkpoint,
     /// Removing the files of deleted logs.
     Remove,
     /// Start and shutdown of a broker, and operator requests.
@@ -56,15 +66,18 @@ struct PoolConfig {
 }
 
 /// The pool for each kind of work, if `storage.threads` is `threads`.
-const fn pool_configs(threads: usize) -> [PoolConfig; 11] {
+const fn pool_configs(threads: usize) -> [PoolConfig; 14] {
     [
         PoolConfig { work: Work::Append, thread_name: "storage", threads },
         PoolConfig { work: Work::Recover, thread_name: "recover", threads },
         PoolConfig { work: Work::Check, thread_name: "check", threads },
         PoolConfig { work: Work::Read, thread_name: "read", threads },
         PoolConfig { work: Work::ReadAhead, thread_name: "read-ahead", threads },
-        // Two threads: two disks can sync concurrently, and one slow sync or look-up does not delay all others.
-        PoolConfig { work: Work::Sync, thread_name: "sync", threads: 2 },
+        PoolConfig { work: Work::Index, thread_name: "index", threads },
+        PoolConfig { work: Work::Sync, thread_name: "sync", threads: SYNC_THREADS },
+        PoolConfig { work: Work::Close, thread_name: "close", threads: SYNC_THREADS },
+        PoolConfig { work: Work::Checkpoint, thread_name: "checkpoint", threads: 1 },
+        // With two threads, one slow look-up does not delay all others.
         PoolConfig { work: Work::LookUp, thread_name: "look-up", threads: 2 },
         PoolConfig { work: Work::Extend, thread_name: "extend", threads: 1 },
         PoolConfig { work: Work::Remove, thread_name: "remove", threads: 1 },
@@ -168,6 +181,17 @@ impl Drop for Pools {
         // No job is left, and this may be a thread that must not block, or one of a pool.
         let pools = std::mem::take(&mut self.by_work).into_values();
         pools.filter_map(Arc::into_inner).for_each(Runtime::shutdown_background);
+    }
+}
+
+/// Lets its owner have at most one job queued or running.
+#[derive(Debug, Default)]
+pub(in crate::log) struct SingleJob(Arc<Mutex<()>>);
+
+impl SingleJob {
+    /// `None` until the last result is dropped.
+    pub fn begin(&self) -> Option<OwnedMutexGuard<()>> {
+        Arc::clone(&self.0).try_lock_owned().ok()
     }
 }
 

@@ -6,7 +6,7 @@ use super::Stopped;
 use super::source::IoThrottle;
 use crate::log::error::Unusable;
 use crate::log::format::file_names::{CLEANED_SUFFIX, SegmentFile};
-use crate::log::format::index::{self, OffsetIndex};
+use crate::log::format::index;
 use crate::log::log_dir::gate::{self, Permit};
 use crate::log::partition_log::Log;
 use crate::log::partition_log::recovery::swap::CleanedSegment;
@@ -79,11 +79,9 @@ impl Target {
         self.file.sync().map_err(|error| log.log_dir().fail("cleaning", &error))?;
         self.scan.finish_times();
         Ok(CleanedSegment {
-            base_offset: self.scan.end.base_offset,
-            size_bytes: self.scan.end.position,
-            largest_timestamp: self.scan.end.largest.0,
-            index: OffsetIndex::Memory(self.scan.index).encode(),
-            times: index::encode_times(&self.scan.times),
+            end: self.scan.end,
+            index: index::encode(&self.scan.index),
+            times: index::encode(&self.scan.times),
             keeps_txn_index: false,
         })
     }

@@ -1,7 +1,7 @@
-//! Periodic work: retention, checkpoints, timed syncs, closing idle logs, unmapping pages, expiring checks and producers, the canary file.
+//! Periodic work: retention, checkpoints, timed syncs, closing idle logs, dropping maps, expiring checks and producers, the canary file.
 //!
 //! Each directory has a thread, so that a disk that hangs stops only its own work. It decides what is due; work on a log goes through the log's
-//! queue. One more thread verifies sealed segments, and one detects disks that hang.
+//! queue. One more thread verifies segments, and one detects disks that hang.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -12,7 +12,7 @@ use ketcd_base::{debug, warn};
 use tokio::sync::oneshot::error::TryRecvError;
 
 use super::{LogDirsInner, scrub};
-use crate::log::background::io_threads::join;
+use crate::log::background::io_threads::{SingleJob, Work, join};
 use crate::log::background::stop_signal::Stop;
 use crate::log::error::Unusable;
 use crate::log::log_dir::LogDir;
@@ -23,7 +23,6 @@ use crate::log::partition_log::Log;
 use crate::log::partition_log::registry::LogRegistry;
 use crate::log::partition_log::writer_queue::WriterState;
 use crate::log::segment::Segment;
-use crate::sys::host::mapped_file_bytes;
 use crate::types::Millis;
 
 /// Interval of the rounds.
@@ -32,14 +31,12 @@ pub(super) const ROUND: Duration = Duration::from_secs(1);
 const LINES_PER_ROUND: usize = 5_000;
 /// Housekeeping checks that a log still has its active file until this number of seconds after its last append or read.
 const IN_USE_S: u64 = 2;
-/// After this many rounds, the files for `sendfile` are closed, and pages are unmapped if there are too many. Mapping them again costs a third
-/// of reading them.
+/// After this many rounds, the files for `sendfile` are closed, and maps are dropped. Otherwise everything that consumers ever read would count
+/// as memory of this process, and keep its page tables.
 const UNMAP_ROUNDS: u64 = 10;
 /// Batches that were checked or appended are trusted for this time, the latter for up to twice as long. Readers that follow each other
 /// closely share a check.
 const CHECKS_LAST: Duration = Duration::from_secs(60);
-/// If more bytes of files are mapped, the pages of all logs are unmapped.
-const MAPPED_BYTES_MAX: u64 = 64 << 20;
 
 /// The checkpoints that [`checkpoint`] writes.
 pub(in crate::log) const WRITTEN: [Checkpoint; 3] =
@@ -107,6 +104,7 @@ pub(in crate::log) struct HousekeepingState {
     next_recovery_points: Duration,
     /// The same for [`Segment::expire_checks`].
     next_check_expiry: Duration,
+    point_syncs: SingleJob,
     /// Logs with open files, or with offsets that a checkpoint lacks. A round costs nothing for the others.
     active: Vec<Arc<Log>>,
 }
@@ -149,12 +147,14 @@ impl HousekeepingState {
         self.pass_moved_logs_on(&shared.registry, log_dir);
         self.active.extend(shared.registry.take_activated(log_dir));
         self.active.iter().for_each(maintain);
+        self.sync_points(log_dir);
         if self.number.is_multiple_of(UNMAP_ROUNDS) {
             log_dir.sendable_files.lock().clear();
-            if mapped_file_bytes() > MAPPED_BYTES_MAX {
-                // Otherwise everything that consumers ever read counts as memory of this process.
-                for_each_segment(&self.active, Segment::unmap_pages);
-            }
+            for_each_segment(&self.active, |segment| {
+                if !segment.close_if_unused() {
+                    segment.unmap();
+                }
+            });
         }
         if shared.clock.elapsed() >= self.next_check_expiry {
             self.next_check_expiry = shared.clock.elapsed() + CHECKS_LAST;
@@ -174,6 +174,23 @@ impl HousekeepingState {
         log_dir.resume_removals();
         self.active.retain(stays_active);
         self.number += 1;
+    }
+
+    /// Syncs the logs with old points one after the other, which leaves most of the disk to clients.
+    fn sync_points(&self, log_dir: &LogDir) {
+        let Some(job) = self.point_syncs.begin() else { return };
+        let due: Vec<_> = self.active.iter().filter(|log| log.take_due_point_sync()).cloned().collect();
+        if due.is_empty() {
+            return;
+        }
+
+        log_dir.storage.run(Work::Sync, move || {
+            for log in due.iter().filter(|log| log.is_open()) {
+                // The log reports its failure.
+                let _ = log.sync_now();
+            }
+            drop(job);
+        });
     }
 
     /// Completes a retention check when the settings are confirmed (rule S16).
@@ -241,9 +258,11 @@ fn for_each_segment(logs: &[Arc<Log>], call: fn(&Segment)) {
 
 /// Checks that a log in use still has its file, syncs it when its flush interval is over, and closes it when it is idle.
 fn maintain(log: &Arc<Log>) {
-    if !log.is_open() {
-        return;
+    let Some(segments) = log.segments() else { return };
+    if let Some(active) = segments.last() {
+        active.expire_hot_bytes();
     }
+
     let idle_s = log.log_dir().clock.elapsed().as_secs().saturating_sub(log.last_used_s());
     if idle_s <= IN_USE_S && !log.has_failed() {
         // The log records the failure. If a concurrent rename caused it, it ends when the log repeats the check in its queue.
@@ -315,7 +334,7 @@ pub(in crate::log) fn checkpoint<'a>(
     let may_remove = fill(Checkpoint::LogStart);
     // Settled before this round: all logs whose log start offset may be missing are among `logs`.
     if log_dir.is_settled.load(Ordering::Acquire)
-        && let Err(error) = log_dir.checkpoints.lock().certify_log_starts(&log_dir.volume)
+        && let Err(error) = log_dir.write_checkpoints(|all| all.certify_log_starts(&log_dir.volume))
     {
         debug!(directory = %log_dir.path().display(), %error, "checksum of the log start offsets cannot be written");
     }

@@ -1,4 +1,4 @@
-//! Rereads all sealed segments regularly, so that damage is found while other replicas still have the records (`log.scrub.*`).
+//! Rereads all segments regularly, so that damage is found while other replicas still have the records (`log.scrub.*`).
 //!
 //! One thread checks one log after the other, at most at the configured rate. A file stores the progress, so that a pass continues after a
 //! restart.
@@ -95,17 +95,18 @@ fn logs_after(shared: &LogDirsInner, after: Option<&str>) -> Vec<Weak<Log>> {
     later.into_iter().map(|(_, log)| Arc::downgrade(log)).collect()
 }
 
-/// Checks the sealed segments of a log. `moved` waits as long as the rate requires. Returns `false` if the broker stops.
+/// Checks the segments of a log. `moved` waits as long as the rate requires. Returns `false` if the broker stops.
 pub(in crate::log) fn scrub(log: &Arc<Log>, stop: &Stop, moved: &mut impl FnMut(u32) -> bool) -> bool {
     if !matches!(log.open_and_wait(stop), Some(Ok(()))) {
         return !stop.is_set();
     }
     let segments = log.segments().unwrap_or_default();
-    let sealed = segments.len().saturating_sub(1);
-    for segment in segments.iter().take(sealed) {
+    for segment in segments.iter() {
+        // The active segment may grow faster than it is checked.
+        let size = segment.size_bytes();
         let mut position = 0;
-        while position < segment.size_bytes() && segment.damage().is_none() && !segment.is_replaced() {
-            let Ok(end) = check_stride(log, segment, position) else { break };
+        while position < size && segment.damage().is_none() && log.has_segment(segment) {
+            let Ok(Some(end)) = check_stride(log, segment, position) else { break };
             if !moved(end - position) {
                 return false;
             }
@@ -115,11 +116,15 @@ pub(in crate::log) fn scrub(log: &Arc<Log>, stop: &Stop, moved: &mut impl FnMut(
     true
 }
 
-/// Checks some batches, beginning with the one at `from`, and returns the position after them.
-fn check_stride(log: &Log, segment: &Arc<Segment>, from: u32) -> Result<u32, ReadError> {
+/// Checks some batches, beginning with the one at `from`, and returns the position after them; `None` if they were truncated.
+fn check_stride(log: &Log, segment: &Arc<Segment>, from: u32) -> Result<Option<u32>, ReadError> {
     // Closing the log would forget the damage that is found.
     log.touch();
     let end_position = segment.size_bytes();
+    if from >= end_position {
+        return Ok(None);
+    }
+
     let stride = log.retry(|| {
         let map = segment.map(end_position, end_position)?;
         let (end, _) = segment.boundary_before(&map, from, from.saturating_add(STRIDE_BYTES))?;
@@ -136,7 +141,7 @@ fn check_stride(log: &Log, segment: &Arc<Segment>, from: u32) -> Result<u32, Rea
         Err(error) => return Err(error),
     };
     log.provide(BlockingIo::Check(Arc::clone(segment), from..end))?;
-    Ok(end)
+    Ok(Some(end))
 }
 
 fn read_progress(shared: &LogDirsInner) -> Progress {

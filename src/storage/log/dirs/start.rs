@@ -15,7 +15,7 @@ use crate::log::format::file_names::{
     DELETE_DIRECTORY_SUFFIX, FUTURE_DIRECTORY_SUFFIX, KRAFT_DIRECTORY, MOVED_DIRECTORY_SUFFIX,
     STRAY_DIRECTORY_SUFFIX, SegmentFile,
 };
-use crate::log::log_dir::identity::{self, Identity, PossibleLoss};
+use crate::log::log_dir::identity::{self, Identity, Inherited, PossibleLoss};
 use crate::log::log_dir::offset_checkpoints::{Checkpoint, OffsetCheckpoints};
 use crate::log::log_dir::on_disk::{Found, read_topic_id};
 use crate::log::log_dir::removals::Disposal;
@@ -26,7 +26,7 @@ use crate::log::partition_log::ClosedLogState;
 use crate::log::partition_log::writer_queue::Closed;
 use crate::sys::volume::Entry;
 use crate::sys::{DirectoryLock, Volume};
-use crate::types::{TopicId, TopicPartition};
+use crate::types::{TopicId, TopicPartition, random};
 
 /// The state that [`LogDirs::open`] collects from all directories.
 #[derive(Default)]
@@ -110,8 +110,9 @@ impl Opened {
             pages: (!intact && !identity.is_new) || last_run.lost.pages,
             logs: identity.is_new || last_run.lost.logs,
         };
+        let inherited = Inherited { lost, stamp: last_run.stamp.unwrap_or_else(random::uuid) };
         if identity.is_new || !intact {
-            identity::revoke_run_marker(&volume, options.node_id, &last_run.directories, lost)
+            identity::revoke_run_marker(&volume, options.node_id, &last_run.directories, inherited)
                 .map_err(failed)?;
             self.lost = true;
         }
@@ -125,8 +126,15 @@ impl Opened {
             options.storage.for_another_directory()
         };
         let own = LogDirsOptions { storage, ..options.clone() };
-        let log_dir =
-            LogDir::new(Arc::clone(&volume), directory_lock, directory_id, lost, &path, &own, checkpoints);
+        let log_dir = LogDir::new(
+            Arc::clone(&volume),
+            directory_lock,
+            directory_id,
+            inherited,
+            &path,
+            &own,
+            checkpoints,
+        );
         for entry in volume.list("").map_err(failed)?.unwrap_or_default() {
             if !entry.is_directory || is_outdated_export(&volume, &entry.name).map_err(failed)? {
                 continue;

@@ -140,6 +140,7 @@ impl LogDirsInner {
             incarnations: newest_incarnations(incarnations),
             directories: self.directories.clone(),
             lost,
+            stamp: Some(log_dir.stamp),
             ..RunMarker::of_this_run(&log_dir.volume, self.node_id)?
         };
         marker.write(&log_dir.volume)

@@ -16,12 +16,12 @@ use super::{LogDirs, housekeeping};
 use crate::log::background::io_threads::Work;
 use crate::log::error::{OpenError, Unusable};
 use crate::log::format::file_names::{index_of_stray, partition_of_stray};
-use crate::log::log_dir::LogDir;
 use crate::log::log_dir::offset_checkpoints::{Checkpoint, Offsets};
 use crate::log::log_dir::on_disk::{Found, read_topic_id, write_topic_id};
 use crate::log::log_dir::strays::{
     Extent, NAME_IS_TAKEN, RenamedStray, SetAsideNote, extent_on_disk, keep, read_offset,
 };
+use crate::log::log_dir::{LogDir, gate};
 use crate::log::partition_log::Log;
 use crate::log::removal_reason::RemovalReason;
 use crate::sys::Volume;
@@ -131,8 +131,10 @@ impl LogDirs {
                     continue;
                 };
                 let add = |offsets: &mut Offsets| offsets.extend([(partition.clone(), offset)]);
-                log_dir.checkpoints.lock().change(kind, &log_dir.volume, add).map_err(failed)?;
+                log_dir.write_checkpoints(|all| all.change(kind, &log_dir.volume, add)).map_err(failed)?;
             }
+            // No recovery has removed the rows that a power failure made wrong.
+            gate::remove_segment_list(&log_dir.volume, &name).map_err(failed)?;
             log_dir.volume.rename(&name, &partition.to_string()).map_err(failed)?;
             log_dir.renamed_strays.lock().retain(|other| other.name != name);
             log_dir.root_dirty.store(true, Ordering::Release);

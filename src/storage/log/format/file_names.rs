@@ -22,6 +22,8 @@ pub const MOVED_LOG: &str = "ketcd-moved";
 pub const REFUSED_COPY: &str = "ketcd-refused-copy";
 /// ketcd only: from which topic and when records were set aside, in the directory of their stray.
 pub const SET_ASIDE_NOTE: &str = "ketcd-set-aside";
+/// ketcd only: the segments of a log, and the points at which its recovery can begin, in the log's directory.
+pub const SEGMENT_LIST: &str = "ketcd-segments";
 /// Start offsets of leader epochs, in a partition's directory.
 pub const LEADER_EPOCH_CHECKPOINT: &str = "leader-epoch-checkpoint";
 /// A partition's topic id, in its directory.
@@ -46,7 +48,7 @@ pub const ENDS_CHECKPOINT: &str = "ketcd-log-ends";
 pub const RUN_MARKER: &str = "ketcd-run";
 /// ketcd only: checksums of [`LOG_START_CHECKPOINT`], for which Kafka's format has no field.
 pub const LOG_START_SUMS: &str = "ketcd-log-start-crc";
-/// ketcd only: progress of the scrub of sealed segments.
+/// ketcd only: progress of the scrub.
 pub const SCRUB_PROGRESS: &str = "ketcd-scrub";
 /// ketcd only: the time, written once a second to detect a dead disk.
 pub const CANARY: &str = "ketcd-canary";

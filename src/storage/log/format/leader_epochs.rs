@@ -1,5 +1,7 @@
 //! The start offsets of leader epochs in a log (`LeaderEpochFileCache`), needed for truncation by epoch (rule F2).
 
+use std::ops::Range;
+
 use crate::types::{LeaderEpoch, Offset};
 
 /// The epochs with records in the log, and those that its leader began, ascending in epoch and start offset. Usually a few entries.
@@ -18,6 +20,13 @@ impl Epochs {
     /// All entries, for a checkpoint.
     pub fn entries(&self) -> &[(i32, i64)] {
         &self.entries
+    }
+
+    /// The epochs of these offsets, each with its first offset among them.
+    pub fn within(&self, offsets: Range<i64>) -> Vec<(i32, i64)> {
+        let first = self.entries.partition_point(|(_, start)| *start <= offsets.start).saturating_sub(1);
+        let entries = self.entries.iter().skip(first).take_while(|(_, start)| *start < offsets.end);
+        entries.map(|&(epoch, start)| (epoch, start.max(offsets.start))).collect()
     }
 
     /// The newest epoch.

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 use super::LogDir;
 use crate::log::error::Unusable;
-use crate::log::format::file_names::{DELETE_DIRECTORY_SUFFIX, DELETED_SUFFIX, SegmentFile};
+use crate::log::format::file_names::{DELETE_DIRECTORY_SUFFIX, DELETED_SUFFIX, SEGMENT_LIST, SegmentFile};
 use crate::log::removal_reason::{RemovalReason, UNKNOWN_END};
 use crate::sys::volume::is_full;
 use crate::sys::{DataFile, Volume};
@@ -215,4 +215,10 @@ pub(in crate::log) fn remove_other_file(volume: &Volume, path: &str) -> io::Resu
         return Err(io::Error::other(format!("{path} is kept, because it is a segment")));
     }
     volume.remove_file(path)
+}
+
+/// Durably removes the list of the log in `directory`, if it has one (rule S17).
+pub(in crate::log) fn remove_segment_list(volume: &Volume, directory: &str) -> io::Result<()> {
+    volume.remove_file(&format!("{directory}/{SEGMENT_LIST}"))?;
+    volume.sync_directory(directory)
 }

@@ -40,6 +40,17 @@ pub(in crate::log) struct RunMarker {
     /// [`LAYOUT_VERSION`] of the ketcd version that ran.
     #[serde(default)]
     pub form: u32,
+    /// Only a `ketcd-segments` with this random value counts (rule S17). Earlier versions do not update those lists, and write the marker
+    /// without it.
+    #[serde(default)]
+    pub stamp: Option<Uuid>,
+}
+
+/// What a run takes over from the earlier ones, and passes on in its markers.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::log) struct Inherited {
+    pub lost: PossibleLoss,
+    pub stamp: Uuid,
 }
 
 /// What may be missing since the last time when all logs of a directory were recovered.
@@ -186,6 +197,8 @@ pub(in crate::log) struct LastRun {
     pub directories: Vec<Uuid>,
     /// [`RunMarker::lost`]
     pub lost: PossibleLoss,
+    /// [`RunMarker::stamp`]
+    pub stamp: Option<Uuid>,
     /// An earlier ketcd version ran, which does not update all files of this version.
     pub was_earlier_version: bool,
 }
@@ -203,6 +216,7 @@ pub(in crate::log) fn last_run(volume: &Volume, node_id: BrokerId) -> LastRun {
             incarnations: marker.incarnations,
             directories: marker.directories,
             lost: marker.lost,
+            stamp: marker.stamp,
             was_earlier_version: marker.form < LAYOUT_VERSION,
         })
     };
@@ -217,9 +231,18 @@ pub(in crate::log) fn revoke_run_marker(
     volume: &Volume,
     node_id: BrokerId,
     directories: &[Uuid],
-    lost: PossibleLoss,
+    Inherited { lost, stamp }: Inherited,
 ) -> io::Result<()> {
     let io_errors = NOT_REGISTERED.to_owned();
     let directories = directories.to_vec();
-    RunMarker { io_errors, directories, lost, ..RunMarker::of_this_run(volume, node_id)? }.write(volume)
+    RunMarker { io_errors, directories, lost, stamp: Some(stamp), ..RunMarker::of_this_run(volume, node_id)? }
+        .write(volume)
+}
+
+/// Makes every `ketcd-segments` of a stopped broker's directory count as empty, because another program will change the logs (rule S17).
+pub fn invalidate_segment_lists(volume: &Volume) -> io::Result<()> {
+    let file = volume.read(RUN_MARKER)?.unwrap_or_default();
+    // A marker that cannot be read has no stamp.
+    let Ok(marker) = serde_json::from_slice(&file) else { return Ok(()) };
+    RunMarker { stamp: None, ..marker }.write(volume)
 }

@@ -1,5 +1,6 @@
 //! One open log directory: its volume, its health, and the state that its logs share. Also the options of directories and logs.
 
+mod checkpoint_writer;
 pub(super) mod gate;
 pub(super) mod hang;
 pub(super) mod identity;
@@ -21,10 +22,11 @@ use parking_lot::Mutex;
 use rustix::io::Errno;
 use uuid::Uuid;
 
+use self::checkpoint_writer::CheckpointWriter;
 use self::gate::Gate;
 use self::hang::{Hang, Responsiveness};
-use self::identity::PossibleLoss;
-use self::offset_checkpoints::{Checkpoint, OffsetCheckpoints, Offsets};
+use self::identity::{Inherited, PossibleLoss};
+use self::offset_checkpoints::OffsetCheckpoints;
 use self::removals::Removals;
 use self::settings_check::SettingsChecks;
 use self::strays::RenamedStray;
@@ -76,6 +78,8 @@ pub struct LogOptions {
     pub high_watermark_checkpoint_interval: Duration,
     /// The files of a log are closed after this time without use.
     pub idle_close_ms: Millis,
+    /// A log writes a point after this many bytes: a recovery after a kill reads about as much of it.
+    pub point_interval_bytes: u32,
     /// Bytes of a disk that the extension of segments leaves free.
     pub reserve_bytes: u64,
     /// Most sealed segments that are kept open for reading in one directory. Each takes two memory maps.
@@ -86,7 +90,7 @@ pub struct LogOptions {
     pub hang_limit: Duration,
     /// Initial configuration of the log cleaner.
     pub cleaner: CleanerConfig,
-    /// How sealed segments are scrubbed.
+    /// How segments are scrubbed.
     pub scrub: ScrubOptions,
     /// `None` if the settings of the logs are always current, because no broker runs.
     pub settings_checks: Option<Arc<SettingsChecks>>,
@@ -100,6 +104,7 @@ impl Default for LogOptions {
             retention_check_interval_ms: 300_000,
             high_watermark_checkpoint_interval: Duration::from_secs(5),
             idle_close_ms: 600_000,
+            point_interval_bytes: 8 << 20,
             reserve_bytes: 16 << 20,
             sealed_segments_open_max: 4096,
             open_logs_max: usize::MAX,
@@ -123,6 +128,8 @@ pub(in crate::log) struct LogDir {
     pub directory_id: Uuid,
     /// What the logs may lack since the last run.
     pub lost: PossibleLoss,
+    /// See [`identity::RunMarker::stamp`].
+    pub stamp: Uuid,
     /// Whether all logs that existed at the start are in use.
     pub has_opened_all: AtomicBool,
     /// Whether all of them are recovered.
@@ -158,11 +165,12 @@ pub(in crate::log) struct LogDir {
     removals: Mutex<Removals>,
     /// Logs with damaged records.
     pub damaged: Mutex<BTreeSet<TopicPartition>>,
-    open_sealed: Mutex<VecDeque<Weak<Segment>>>,
+    mapped_segments: Mutex<VecDeque<Weak<Segment>>>,
     /// The files that were opened for readers that are behind. Housekeeping closes them, and those that are still needed are opened again.
     pub sendable_files: Mutex<Vec<Arc<SendableFile>>>,
-    /// The offset checkpoints as they are on the disk.
+    /// The offset checkpoints as they are on the disk. Only [`LogDir::write_checkpoints`] changes them.
     pub checkpoints: Mutex<OffsetCheckpoints>,
+    checkpoint_writer: CheckpointWriter,
     directory_lock: Mutex<Option<DirectoryLock>>,
 }
 
@@ -171,7 +179,7 @@ impl LogDir {
         volume: Arc<Volume>,
         directory_lock: DirectoryLock,
         directory_id: Uuid,
-        lost: PossibleLoss,
+        Inherited { lost, stamp }: Inherited,
         configured: &Path,
         options: &LogDirsOptions,
         checkpoints: OffsetCheckpoints,
@@ -181,6 +189,7 @@ impl LogDir {
             configured: configured.to_owned(),
             directory_id,
             lost,
+            stamp,
             has_opened_all: AtomicBool::new(false),
             is_settled: AtomicBool::new(false),
             clock: options.clock.clone(),
@@ -202,9 +211,10 @@ impl LogDir {
             renamed_strays: Mutex::default(),
             removals: Mutex::new(Removals::default()),
             damaged: Mutex::default(),
-            open_sealed: Mutex::new(VecDeque::new()),
+            mapped_segments: Mutex::new(VecDeque::new()),
             sendable_files: Mutex::default(),
             checkpoints: Mutex::new(checkpoints),
+            checkpoint_writer: CheckpointWriter::default(),
             directory_lock: Mutex::new(Some(directory_lock)),
         })
     }
@@ -400,48 +410,25 @@ impl LogDir {
         free.ok_or_else(|| Unusable::DiskFull { directory: self.path() })
     }
 
-    /// Adds a sealed segment to the segments open for reading; if there are too many, closes the oldest that are unused.
-    pub fn opened_sealed(&self, segment: &Arc<Segment>) {
-        let mut open = self.open_sealed.lock();
+    /// Counts a segment that has a map of sealed records or of an index; if there are too many, closes the oldest that are unused (rule S13).
+    pub fn count_maps_of(&self, segment: &Arc<Segment>) {
+        if segment.is_counted.swap(true, Ordering::Relaxed) {
+            return;
+        }
+
+        let mut open = self.mapped_segments.lock();
         open.push_back(Arc::downgrade(segment));
         let mut attempts = open.len() * 2;
         while open.len() > self.options.sealed_segments_open_max && attempts > 0 {
             attempts -= 1;
             let Some(oldest) = open.pop_front() else { break };
-            if let Some(segment) = oldest.upgrade()
-                && !segment.close_if_unused()
-            {
+            let Some(segment) = oldest.upgrade() else { continue };
+            if segment.close_if_unused() {
+                segment.is_counted.store(false, Ordering::Relaxed);
+            } else {
                 open.push_back(oldest);
             }
         }
-    }
-
-    /// Removes partitions from all checkpoints. Writes each checkpoint that contains one of them once.
-    pub fn forget<'a>(&self, partitions: impl Iterator<Item = &'a TopicPartition> + Clone) -> io::Result<()> {
-        Checkpoint::ALL.into_iter().try_for_each(|kind| self.forget_kind(kind, partitions.clone()))
-    }
-
-    /// Removes partitions from one checkpoint, and writes it if it contains one of them.
-    pub fn forget_kind<'a>(
-        &self,
-        kind: Checkpoint,
-        partitions: impl Iterator<Item = &'a TopicPartition> + Clone,
-    ) -> io::Result<()> {
-        let mut checkpoints = self.checkpoints.lock();
-        if !partitions.clone().any(|partition| checkpoints.find(kind, partition).is_some()) {
-            return Ok(());
-        }
-        checkpoints.change(kind, &self.volume, |offsets| {
-            for partition in partitions {
-                offsets.remove(partition);
-            }
-        })
-    }
-
-    /// Changes a checkpoint and writes it to the disk.
-    pub fn store(&self, kind: Checkpoint, change: impl FnOnce(&mut Offsets)) -> Result<(), Unusable> {
-        let failed = |error| self.write_error("offset checkpoint", error);
-        self.checkpoints.lock().change(kind, &self.volume, change).map_err(failed)
     }
 
     /// Releases the directory's lock, so that another process can open it.

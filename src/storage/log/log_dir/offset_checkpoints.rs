@@ -44,7 +44,7 @@ impl Checkpoint {
 }
 
 /// The offsets in the checkpoint files.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct OffsetCheckpoints {
     files: BTreeMap<Checkpoint, Offsets>,
     /// Whether a checksum proves the log start offsets complete: then a partition without one begins at 0.

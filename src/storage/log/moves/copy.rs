@@ -109,6 +109,7 @@ impl Copy {
         // The producer state at the log's end.
         self.copy_file(log, SegmentFile::Snapshot, log.log_end_offset().get())?;
         write_epochs(&self.to.volume, &self.directory, &log.epoch_entries()).map_err(failed)?;
+        log.copy_list(&self.to, &self.directory).map_err(failed)?;
         Ok(())
     }
 

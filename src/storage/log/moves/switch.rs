@@ -30,7 +30,7 @@ use crate::log::format::file_names::{
 };
 use crate::log::log_dir::LogDir;
 use crate::log::log_dir::gate::{self, Permit};
-use crate::log::log_dir::offset_checkpoints::Checkpoint;
+use crate::log::log_dir::offset_checkpoints::{Checkpoint, Offsets};
 use crate::log::partition_log::Log;
 use crate::log::partition_log::writer::Writer;
 use crate::log::partition_log::writer_queue::{Closed, PendingSwitch, WriterState};
@@ -200,14 +200,14 @@ impl Switch {
 impl LogDir {
     /// Writes the offsets in `moved` to the checkpoints of this log directory.
     fn take_over(&self, partition: &TopicPartition, moved: &MovedLog) -> io::Result<()> {
-        let mut checkpoints = self.checkpoints.lock();
         for kind in Checkpoint::ALL {
-            checkpoints.change(kind, &self.volume, |offsets| {
+            let change = |offsets: &mut Offsets| {
                 match moved.offset(kind) {
                     Some(offset) => offsets.insert(partition.clone(), offset),
                     None => offsets.remove(partition),
                 };
-            })?;
+            };
+            self.write_checkpoints(|checkpoints| checkpoints.change(kind, &self.volume, change))?;
         }
         Ok(())
     }

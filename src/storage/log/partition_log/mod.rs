@@ -4,6 +4,9 @@
 //! [`read`] use an open log, and [`recovery`] opens and closes it.
 
 pub(super) mod failing;
+mod index_files;
+mod kept_points;
+mod list_file;
 pub(super) mod read;
 pub(super) mod recovery;
 pub(super) mod registry;
@@ -21,6 +24,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 use self::failing::FailureState;
+use self::list_file::ListState;
 use self::read::read_committed::UnstableOffsets;
 use self::registry::{LogRegistry, Usage};
 use self::write::sync::Syncs;
@@ -65,6 +69,8 @@ pub struct Log {
     swapping: RwLock<()>,
     /// See [`Log::has_uncommitted_reads`].
     uncommitted_reads: AtomicU32,
+    /// `None` while the log is closed. Lock order: `swapping`, the files of a segment's indexes, this one.
+    list: Mutex<Option<Box<ListState>>>,
     epochs: EpochCache,
     undecided: UnstableOffsets,
     writes: Writes,
@@ -115,6 +121,7 @@ impl Log {
             swapping: RwLock::new(()),
             uncommitted_reads: AtomicU32::new(0),
             epochs: EpochCache { latest, entries: Mutex::new(epochs), is_dirty: AtomicBool::new(false) },
+            list: Mutex::new(None),
             undecided: UnstableOffsets::new(end.first_undecided),
             writes: Writes::new(closed),
             syncs: Syncs::default(),
@@ -297,7 +304,7 @@ impl Log {
         })
     }
 
-    /// The first offset that was never cleaned; `None` if the log was never compacted. May wait for the disk.
+    /// The first offset that was never cleaned; `None` if the log was never compacted.
     pub(super) fn cleaned_offset(&self) -> Option<i64> {
         self.log_dir().checkpoints.lock().find(Checkpoint::Cleaner, &self.partition)
     }
@@ -321,16 +328,26 @@ impl Log {
     }
 
     pub(super) fn has_segment(&self, segment: &Arc<Segment>) -> bool {
-        self.segments_ref().as_ref().is_some_and(|all| all.iter().any(|one| Arc::ptr_eq(one, segment)))
+        self.segments_ref().as_ref().is_some_and(|all| contains(all, segment))
     }
 
+    /// Replaces the segments. Waits until no other thread uses the index files of those that leave the log.
     pub(super) fn set_segments(&self, segments: Option<Vec<Arc<Segment>>>) {
         debug_assert!(
             segments.iter().flatten().is_sorted_by(|one, next| one.base_offset() < next.base_offset()),
             "the segments of {} are out of order",
             self.partition
         );
-        self.segments.store(segments.map(Arc::new));
+        let new = segments.map(Arc::new);
+        let old = self.segments.swap(new.clone()).unwrap_or_default();
+
+        let staying = new.as_ref().map(|all| all.as_slice()).unwrap_or_default();
+        for leaving in old.iter().filter(|segment| !contains(staying, segment)) {
+            leaving.indexes.give_up_files();
+        }
+        if new.is_none() {
+            *self.list.lock() = None;
+        }
         self.activate();
     }
 
@@ -476,6 +493,12 @@ impl Log {
     pub(super) fn is_removed(&self) -> bool {
         self.syncs.removed.load(Ordering::Acquire)
     }
+}
+
+fn contains(segments: &[Arc<Segment>], segment: &Arc<Segment>) -> bool {
+    segments
+        .get(read::segment_of(segments, segment.base_offset()))
+        .is_some_and(|one| Arc::ptr_eq(one, segment))
 }
 
 /// The state of a log before its files are opened.

@@ -125,7 +125,7 @@ impl Log {
                 return Ok(());
             }
             writer.producers = producers;
-            writer.write_snapshot(log).map_err(|error| log.log_dir().write_error("producer snapshot", error))
+            writer.write_point(log).map_err(|error| log.log_dir().write_error("producer snapshot", error))
         })
     }
 }

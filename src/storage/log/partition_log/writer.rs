@@ -13,13 +13,15 @@ use super::write::validate::ValidatedBatch;
 use super::writer_queue::Closed;
 use crate::config::TopicConfig;
 use crate::log::append_options::AppendOptions;
+use crate::log::background::io_threads::SingleJob;
 use crate::log::error::{AppendError, Unusable};
 use crate::log::format::file_names::SegmentFile;
 use crate::log::format::{index, offset};
 use crate::log::log_dir::SHORT_OF_SPACE_BYTES;
 use crate::log::log_dir::gate::{self, Permit};
-use crate::log::producers::{Batch, Producers, snapshot, transactions};
-use crate::log::segment::scan::SegmentEnd;
+use crate::log::producers::{Batch, Producers};
+use crate::log::segment::end::SegmentEnd;
+use crate::log::segment::scan::Scan;
 use crate::log::segment::{Segment, step};
 use crate::protocol::records::batch::BatchHeader;
 use crate::protocol::records::marker::EndMarker;
@@ -42,6 +44,20 @@ pub(in crate::log) struct Writer {
     pub created_ms: Millis,
     /// Subtracted from `segment.ms`, so that many partitions do not roll at the same time.
     pub jitter_ms: Millis,
+    /// The position from which on a point is due.
+    pub next_point: u32,
+    /// The job that writes index entries and points.
+    pub background_job: SingleJob,
+    /// The state that the files have had since the last clean close, if they need no other change.
+    pub when_closed: Option<Contents>,
+}
+
+/// What shows whether a log has changed: appends and rolls move its end, and without those, producers can only expire.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::log) struct Contents {
+    active_base: i64,
+    position: u32,
+    producers: usize,
 }
 
 /// The result of an append.
@@ -72,7 +88,7 @@ impl Writer {
     /// Appends a checked batch if the active segment has space. Does not wait for a disk.
     pub fn append(
         &mut self,
-        log: &Log,
+        log: &Arc<Log>,
         batch: &mut ValidatedBatch,
         epoch: LeaderEpoch,
         options: AppendOptions,
@@ -123,7 +139,7 @@ impl Writer {
     /// Writes a batch whose header has its final offsets, and publishes it.
     pub fn write(
         &mut self,
-        log: &Log,
+        log: &Arc<Log>,
         header: &BatchHeader,
         head: &[u8],
         body: &[u8],
@@ -167,7 +183,13 @@ impl Writer {
     }
 
     /// Updates the log's state after a batch was written at the writer's position.
-    fn record(&mut self, log: &Log, header: &BatchHeader, marker: Option<EndMarker>, config: &TopicConfig) {
+    fn record(
+        &mut self,
+        log: &Arc<Log>,
+        header: &BatchHeader,
+        marker: Option<EndMarker>,
+        config: &TopicConfig,
+    ) {
         let epoch = LeaderEpoch(header.partition_leader_epoch);
         if log.latest_epoch().is_none_or(|latest| epoch > latest) {
             log.assign_epoch(epoch, header.base_offset);
@@ -180,15 +202,18 @@ impl Writer {
             self.segment.add_aborted(aborted);
         }
 
-        if let Some((entry, time)) = self.end.add(header, config.index_interval_bytes) {
-            self.segment.add_index_entries(entry, time);
-        }
+        let entries = self.end.add(header, config.index_interval_bytes);
+        let has_block = entries.is_some_and(|(entry, time)| self.segment.indexes.add(entry, time));
         self.segment.set_largest_timestamp(self.end.largest.0);
 
         let size = header.size_bytes();
         log.size_bytes.fetch_add(size as u64, Ordering::Relaxed);
         self.segment.publish(self.end.offset, self.end.position);
         log.publish_end(self.end.offset, size, config);
+
+        if has_block || self.is_point_due() {
+            self.store_in_background(log);
+        }
     }
 
     /// `LogSegment.shouldRoll`.
@@ -268,7 +293,7 @@ impl Writer {
         let base = self.end.offset;
         let path = SegmentFile::Log.path(&log.directory(), base);
         let file = Arc::new(log.log_dir().volume.create_file(&path).map_err(error)?);
-        let next = Arc::new(Segment::active(Arc::clone(&file), &SegmentEnd::of_empty(base), 0));
+        let next = Arc::new(Segment::active(Arc::clone(&file), Scan::of_empty(base), 0));
         if let Err(full) = next.extend(0, 1, config.segment_bytes, config.preallocate) {
             // If this fails, recovery finds an empty segment, which does no harm.
             let _ = log.log_dir().delete_file_now(&Permit::UNUSED, &path);
@@ -276,7 +301,7 @@ impl Writer {
         }
 
         // ORDER: the new file exists before the old one gets its final size, so that an unfinished roll is an empty last segment.
-        if let Err(failed) = self.finish_segment(log).and_then(|()| self.write_snapshot(log)) {
+        if let Err(failed) = self.finish_segment(log) {
             self.segment.unseal();
             let _ = log.log_dir().delete_file_now(&Permit::UNUSED, &path);
             return Err(error(failed));
@@ -287,53 +312,43 @@ impl Writer {
         self.end = SegmentEnd::of_empty(base);
         self.created_ms = log.log_dir().clock.latest_ms();
         self.jitter_ms = jitter_ms(config);
+        self.next_point = log.log_dir().options.point_interval_bytes;
+        log.note_names_changed();
         log.push_segment(Arc::clone(&self.segment));
         log.sync_soon();
         Ok(())
     }
 
-    /// Gives the active segment's file its final size and writes its indexes.
+    /// Gives the active segment's file its final size and writes a point at its end.
     pub fn finish_segment(&mut self, log: &Log) -> std::io::Result<()> {
         if let Some(entry) = self.end.next_time_entry() {
-            self.segment.add_time_entry(entry);
+            self.segment.indexes.times.write().push(entry);
         }
         self.segment.seal(self.end.position)?;
-        write_indexes(log, &self.segment)
+        self.write_point(log)
+    }
+
+    /// Notes that the files are as a clean close would leave them.
+    pub fn note_unchanged(&mut self) {
+        self.when_closed = Some(self.contents());
+    }
+
+    /// Whether they still are.
+    pub fn is_unchanged(&self) -> bool {
+        self.when_closed == Some(self.contents()) && self.segment.file_bytes() == self.end.position
+    }
+
+    fn contents(&self) -> Contents {
+        Contents {
+            active_base: self.end.base_offset,
+            position: self.end.position,
+            producers: self.producers.len(),
+        }
     }
 
     /// The state to keep if the log's files are closed now, after [`Log::finish_files`].
     pub fn closed(&self) -> Closed {
         Closed::Clean { active_base: self.segment.base_offset(), active_position: self.end.position }
-    }
-
-    /// Writes the snapshot of the producers at the log's end. After a torn write the checksum fails and the snapshot is rebuilt.
-    pub fn write_snapshot(&self, log: &Log) -> std::io::Result<()> {
-        let path = SegmentFile::Snapshot.path(&log.directory(), self.end.offset);
-        let log_dir = log.log_dir();
-        log_dir.volume.write_unless_full(&path, &snapshot::encode(&self.producers, log_dir.clock.latest_ms()))
-    }
-}
-
-/// Writes the index files of a segment whose indexes are in memory.
-pub(super) fn write_indexes(log: &Log, segment: &Segment) -> std::io::Result<()> {
-    let directory = log.directory();
-    let volume = &log.log_dir().volume;
-    if let Some(bytes) = segment.with_index(index::OffsetIndex::encode) {
-        volume.write_unless_full(&SegmentFile::Index.path(&directory, segment.base_offset()), &bytes)?;
-    }
-    let times = index::encode_times(&segment.times());
-    volume.write_unless_full(&SegmentFile::TimeIndex.path(&directory, segment.base_offset()), &times)?;
-    write_aborted(log, segment)
-}
-
-/// Writes the `.txnindex` of a segment, or removes it if the segment has no aborted transactions.
-pub(in crate::log) fn write_aborted(log: &Log, segment: &Segment) -> std::io::Result<()> {
-    let path = SegmentFile::TxnIndex.path(&log.directory(), segment.base_offset());
-    match segment.with_aborted(transactions::encode_index) {
-        // ORDER: it is on the disk before the producer snapshot at the segment's end.
-        Some(bytes) if !bytes.is_empty() => log.log_dir().volume.write_atomically(&path, &bytes),
-        Some(_) => gate::remove_other_file(&log.log_dir().volume, &path),
-        None => Ok(()),
     }
 }
 

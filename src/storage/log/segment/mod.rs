@@ -1,6 +1,9 @@
 //! One segment of a log: a `.log` file, its map, its sparse index. Readers and the writer share it; reads of bytes take no lock.
 
+pub(super) mod end;
 mod extension;
+pub(super) mod index;
+pub(super) mod list;
 pub(super) mod listing;
 pub(super) mod scan;
 mod search;
@@ -11,12 +14,14 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwapOption;
-use parking_lot::{FairMutex, Mutex, RwLock};
+use parking_lot::{FairMutex, Mutex};
 
-use self::scan::SegmentEnd;
+use self::index::{Indexes, NotLoaded};
+use self::scan::Scan;
 use self::verified_ranges::{CheckedRanges, Damage};
 use super::error::{ReadError, Unusable};
-use super::format::index::{OffsetEntry, OffsetIndex, TimeEntry};
+use super::format::file_names::SegmentFile;
+use super::format::index::OffsetEntry;
 use super::producers::transactions::AbortedTransaction;
 use crate::sys::{DataFile, Map, SendableFile};
 use crate::types::Millis;
@@ -25,8 +30,10 @@ pub(super) use extension::step;
 
 /// Marks a largest timestamp that was not read yet.
 const UNKNOWN: Millis = Millis::MIN;
-/// The last bytes of the active segment were written recently and are assumed to be in memory, without a check.
-const HOT_BYTES: u32 = 32 << 20;
+/// So many of the bytes that were just appended are assumed to be in memory, without a check.
+const HOT_BYTES: u32 = 1 << 20;
+/// A reader within this distance of the log's end does not count as behind.
+const NEAR_END_BYTES: u32 = 32 << 20;
 /// The next segment's id. It wraps after four billion segments, when no cursor with an equal id exists any more.
 static NEXT_ID: AtomicU32 = AtomicU32::new(0);
 
@@ -47,11 +54,11 @@ pub(super) struct Segment {
     is_active: AtomicBool,
     /// See [`Segment::expire_checks`].
     size_at_last_expiry: AtomicU32,
+    /// Positions from here on were written in the last seconds: see [`Segment::expire_hot_bytes`].
+    hot_from: AtomicU32,
+    size_at_last_round: AtomicU32,
     map: ArcSwapOption<Map>,
-    /// `None` for a sealed segment whose index is not loaded.
-    index: RwLock<Option<OffsetIndex>>,
-    /// The time index while the segment is active.
-    times: Mutex<Vec<TimeEntry>>,
+    pub indexes: Indexes,
     /// Aborted transactions whose marker is in this segment; `None` while they are only in its `.txnindex`.
     aborted: Mutex<Option<Vec<AbortedTransaction>>>,
     /// Open while the segment is active or has bytes that are not synced.
@@ -68,11 +75,13 @@ pub(super) struct Segment {
     sealed: Mutex<bool>,
     /// Used since the last check of the map budget.
     used: AtomicBool,
+    /// Whether it is among the segments whose maps the log directory counts.
+    pub is_counted: AtomicBool,
     checked: Mutex<CheckedRanges>,
     checking: FairMutex<()>,
     /// Whether a job that reads ahead is queued or running.
     reads_ahead: AtomicBool,
-    /// Whether the index was rebuilt from the batches since it was loaded.
+    /// Whether the index was compared with all batches.
     index_checked: AtomicBool,
     damage: ArcSwapOption<Damage>,
 }
@@ -93,6 +102,8 @@ pub(super) enum BlockingIo {
     Open,
     /// The segment must be opened.
     Segment(Arc<Segment>),
+    /// A part of this index must be loaded.
+    Index(Arc<Segment>, SegmentFile, NotLoaded),
     /// These bytes of the map must be read into memory.
     Pages(Arc<Segment>, Range<u32>),
     /// These batches must be checked, because this process did not write them recently.
@@ -101,11 +112,12 @@ pub(super) enum BlockingIo {
 }
 
 impl Segment {
-    /// Creates an active segment without indexes that continues after `end`.
-    pub fn active(file: Arc<DataFile>, end: &SegmentEnd, file_bytes: u32) -> Self {
+    /// Creates an active segment that continues after the batches that are `found`.
+    pub fn active(file: Arc<DataFile>, found: Scan, file_bytes: u32) -> Self {
+        let end = found.end;
         Self {
             largest_timestamp: AtomicI64::new(end.largest.0),
-            index: RwLock::new(Some(OffsetIndex::default())),
+            indexes: Indexes::of(found),
             file: Mutex::new(Some(file)),
             file_bytes: AtomicU32::new(file_bytes),
             sealed: Mutex::new(false),
@@ -127,6 +139,18 @@ impl Segment {
             file_bytes: AtomicU32::new(position),
             sealed: Mutex::new(true),
             ..Self::default()
+        }
+    }
+
+    /// As [`Segment::sealed`], for a segment whose batches were all `found`.
+    pub fn sealed_after(found: Scan, end_offset: i64) -> Self {
+        let end = found.end;
+        let indexes = Indexes::of(found);
+        indexes.free_stored();
+        Self {
+            largest_timestamp: AtomicI64::new(end.largest.0),
+            indexes,
+            ..Self::sealed(end.base_offset, end.position, end_offset)
         }
     }
 
@@ -162,6 +186,12 @@ impl Segment {
         self.tail().1
     }
 
+    /// The end in the form of an index entry.
+    pub fn relative_end(&self) -> OffsetEntry {
+        let (relative_offset, position) = unpack(self.tail.load(Ordering::Acquire));
+        OffsetEntry { relative_offset, position }
+    }
+
     /// Moves the end: readers may read the bytes before it from now on.
     pub fn publish(&self, end_offset: i64, position: u32) {
         // ORDER: the bytes are in the page cache before the end is published.
@@ -184,7 +214,7 @@ impl Segment {
         let end = range.end.min(self.size_bytes());
         let last_byte = end.saturating_sub(1) as usize..end as usize;
         let is_active = self.is_active.load(Ordering::Relaxed) && self.file.lock().is_some();
-        self.is_hot(range.start)
+        self.is_near_end(range.start)
             || ((is_active || end == range.end)
                 && self.sendable_file().is_some()
                 && self.unchecked(range.start..end).is_none()
@@ -214,48 +244,14 @@ impl Segment {
         *self.file.lock() = None;
     }
 
-    /// Adds the index entries of a batch that was appended.
-    pub fn add_index_entries(&self, offset: OffsetEntry, time: Option<TimeEntry>) {
-        let mut index = self.index.write();
-        if let Some(OffsetIndex::Memory(entries)) = index.as_mut() {
-            entries.push(offset);
-        }
-        drop(index);
-        if let Some(entry) = time {
-            self.times.lock().push(entry);
-        }
-    }
-
-    /// Sets the indexes of an active segment.
-    pub fn set_indexes(&self, index: Vec<OffsetEntry>, times: Vec<TimeEntry>) {
-        *self.index.write() = Some(OffsetIndex::Memory(index));
-        *self.times.lock() = times;
-    }
-
-    /// Adds a time index entry.
-    pub fn add_time_entry(&self, entry: TimeEntry) {
-        self.times.lock().push(entry);
-    }
-
-    /// Sets an index that was rebuilt from the batches of a sealed segment.
-    pub fn set_checked_index(&self, index: OffsetIndex) {
-        *self.index.write() = Some(index);
+    /// Notes that the offset index is the one that a check of all batches has found.
+    pub fn note_index_checked(&self) {
         self.index_checked.store(true, Ordering::Release);
     }
 
     /// Whether the segment is sealed.
     pub fn is_sealed(&self) -> bool {
         *self.sealed.lock()
-    }
-
-    /// Calls `read` with the index, if it is loaded.
-    pub fn with_index<T>(&self, read: impl FnOnce(&OffsetIndex) -> T) -> Option<T> {
-        self.index.read().as_ref().map(read)
-    }
-
-    /// The time index entries of an active segment.
-    pub fn times(&self) -> Vec<TimeEntry> {
-        self.times.lock().clone()
     }
 
     /// Adds an aborted transaction whose marker was appended.
@@ -273,27 +269,41 @@ impl Segment {
         self.aborted.lock().as_deref().map(read)
     }
 
-    /// Sets the map and the index of a sealed segment.
-    pub fn set_opened(&self, map: Map, index: OffsetIndex) {
-        self.index_checked.store(false, Ordering::Release);
-        *self.index.write() = Some(index);
+    /// Sets the map of a sealed segment.
+    pub fn set_map(&self, map: Map) {
         self.map.store(Some(Arc::new(map)));
         self.used.store(true, Ordering::Relaxed);
     }
 
-    /// Drops map and index of a sealed segment, unless they were used since the last call. Slices that readers hold stay valid.
+    #[cfg(test)]
+    pub fn is_mapped(&self) -> bool {
+        self.map.load().is_some()
+    }
+
+    /// Frees all that can be loaded again, unless the segment was used since the last call.
     pub fn close_if_unused(&self) -> bool {
-        if self.used.swap(false, Ordering::Relaxed) || self.file.lock().is_some() {
+        if self.used.swap(false, Ordering::Relaxed) {
             return false;
         }
-        self.map.store(None);
-        *self.index.write() = None;
-        self.times.lock().clear();
-        let mut aborted = self.aborted.lock();
-        if aborted.as_ref().is_some_and(|transactions| !transactions.is_empty()) {
-            *aborted = None;
+
+        self.unmap();
+        // A segment without an open file has written all its other files.
+        if self.file.lock().is_none() {
+            self.indexes.free_stored();
+            self.aborted.lock().take_if(|transactions| !transactions.is_empty());
         }
         true
+    }
+
+    /// Drops the maps; the next read makes new ones. Only this frees their page tables on every kernel. Slices that readers hold stay valid.
+    pub fn unmap(&self) {
+        // A store is expensive, because it visits every thread.
+        if let Some(map) = self.map.load_full() {
+            self.map.store(None);
+            // A stalled connection may keep the map for long.
+            map.unmap_pages();
+        }
+        self.indexes.unmap();
     }
 
     /// The map, at least `length` bytes long.
@@ -315,18 +325,26 @@ impl Segment {
         Ok(map)
     }
 
-    /// Unmaps the pages that readers touched; see [`Map::unmap_pages`].
-    pub fn unmap_pages(&self) {
-        if let Some(map) = self.map.load().as_deref() {
-            map.unmap_pages();
-        }
+    /// Whether a reader at `position` follows the appends closely.
+    pub fn is_near_end(&self, position: u32) -> bool {
+        self.is_among_last(NEAR_END_BYTES, position)
     }
 
     /// Whether the bytes from `position` on were written so recently that they are in memory.
-    pub fn is_hot(&self, position: u32) -> bool {
+    fn is_hot(&self, position: u32) -> bool {
+        position >= self.hot_from.load(Ordering::Relaxed) && self.is_among_last(HOT_BYTES, position)
+    }
+
+    fn is_among_last(&self, bytes: u32, position: u32) -> bool {
         self.is_active.load(Ordering::Relaxed)
             && position >= self.written_from.load(Ordering::Relaxed)
-            && position.saturating_add(HOT_BYTES) >= self.size_bytes()
+            && position.saturating_add(bytes) >= self.size_bytes()
+    }
+
+    /// To be called each second. Only the bytes that were appended since the last call are still assumed to be in memory.
+    pub fn expire_hot_bytes(&self) {
+        let size_before = self.size_at_last_round.swap(self.size_bytes(), Ordering::Relaxed);
+        self.hot_from.store(size_before, Ordering::Relaxed);
     }
 
     /// Returns [`BlockingIo::Pages`] if `range` is not in memory.

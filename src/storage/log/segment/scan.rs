@@ -3,13 +3,13 @@
 use std::io;
 use std::sync::Arc;
 
-use ketcd_base::warn;
-
+use super::end::SegmentEnd;
+use super::list::Row;
 use crate::log::format::file_names::SegmentFile;
-use crate::log::format::index::{OffsetEntry, TimeEntry};
+use crate::log::format::index::{IndexSums, OffsetEntry, TimeEntry};
 use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use crate::sys::{Map, Volume};
-use crate::types::{LeaderEpoch, Millis};
+use crate::types::LeaderEpoch;
 
 /// Bytes read ahead at a time.
 const STRIDE_BYTES: usize = 4 << 20;
@@ -44,77 +44,15 @@ impl ScanOptions {
     }
 }
 
-/// Where the batches of a segment end, and what its next index entries depend on.
-#[derive(Debug, Clone, Copy, Default)]
-pub(in crate::log) struct SegmentEnd {
-    pub base_offset: i64,
-    pub position: u32,
-    /// The offset after the last batch.
-    pub offset: i64,
-    /// Largest timestamp, and the last offset of the batch that has it; -1 if there is none.
-    pub largest: (Millis, i64),
-    /// Timestamp of the first batch.
-    pub first_timestamp: Option<Millis>,
-    pub bytes_since_entry: u32,
-    /// Timestamp of the last time index entry.
-    pub last_time_entry: Millis,
-    pub index_entries: u32,
-    pub time_entries: u32,
-}
-
-impl SegmentEnd {
-    pub fn of_empty(base_offset: i64) -> Self {
-        Self { base_offset, offset: base_offset, largest: (-1, -1), last_time_entry: -1, ..Self::default() }
-    }
-
-    /// Moves the end after the next batch. Returns the index entries that are due.
-    pub fn add(
-        &mut self,
-        header: &BatchHeader,
-        interval_bytes: u32,
-    ) -> Option<(OffsetEntry, Option<TimeEntry>)> {
-        self.first_timestamp.get_or_insert(header.max_timestamp);
-        if header.max_timestamp > self.largest.0 {
-            self.largest = (header.max_timestamp, header.last_offset());
-        }
-        let mut entries = None;
-        if self.bytes_since_entry > interval_bytes {
-            let relative_offset = self.relative(header.last_offset());
-            let entry = OffsetEntry { relative_offset, position: self.position };
-            entries = Some((entry, self.next_time_entry()));
-            self.index_entries += 1;
-            self.bytes_since_entry = 0;
-        }
-        let next = next_position(self.position, header);
-        self.bytes_since_entry = self.bytes_since_entry.saturating_add(next - self.position);
-        self.position = next;
-        self.offset = header.next_offset();
-        entries
-    }
-
-    /// The next time index entry, if the largest timestamp grew since the last one.
-    pub fn next_time_entry(&mut self) -> Option<TimeEntry> {
-        let (timestamp, offset) = self.largest;
-        if timestamp <= self.last_time_entry {
-            return None;
-        }
-        self.last_time_entry = timestamp;
-        self.time_entries += 1;
-        Some(TimeEntry { timestamp, relative_offset: self.relative(offset) })
-    }
-
-    fn relative(&self, offset: i64) -> u32 {
-        u32::try_from(offset - self.base_offset).unwrap_or_default()
-    }
-}
-
 /// The result of a scan.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(in crate::log) struct Scan {
     /// The end of the last valid batch.
     pub end: SegmentEnd,
     /// Epoch of the last valid batch, or the given one.
     pub epoch: LeaderEpoch,
+    /// The entries in the index files, which `index` and `times` continue.
+    pub stored: IndexSums,
     pub index: Vec<OffsetEntry>,
     pub times: Vec<TimeEntry>,
     /// Why the scan ended early; `None` at zeros or at the end of the file.
@@ -126,10 +64,17 @@ impl Scan {
         Self {
             end: SegmentEnd::of_empty(base_offset),
             epoch: LeaderEpoch(-1),
+            stored: IndexSums::default(),
             index: Vec::new(),
             times: Vec::new(),
             stopped_by: None,
         }
+    }
+
+    /// The result that a scan up to `row` would have.
+    pub fn at(row: &Row) -> Self {
+        let epoch = LeaderEpoch(row.end.last_batch.map_or(-1, |last| last.epoch));
+        Self { end: row.end, epoch, stored: row.indexes, ..Self::of_empty(row.end.base_offset) }
     }
 
     /// Adds the next batch to the indexes and moves the end.
@@ -162,11 +107,22 @@ pub(in crate::log) fn scan_from(
     map: &Map,
     position: u32,
     options: ScanOptions,
+    each: impl FnMut(&BatchHeader, &[u8]),
+) -> io::Result<Scan> {
+    let mut found = Scan::of_empty(options.base_offset);
+    found.end.position = position;
+    resume(map, found, options, each)
+}
+
+/// As [`scan`], after the batches that are `found` already. Reads none of those.
+pub(in crate::log) fn resume(
+    map: &Map,
+    mut found: Scan,
+    options: ScanOptions,
     mut each: impl FnMut(&BatchHeader, &[u8]),
 ) -> io::Result<Scan> {
-    let mut found = Scan { epoch: options.epoch, ..Scan::of_empty(options.base_offset) };
-    found.end.position = position;
-    let mut present = position as usize;
+    found.epoch = found.epoch.max(options.epoch);
+    let mut present = found.end.position as usize;
     loop {
         let start = found.end.position as usize;
         let rest = map.len().saturating_sub(start);
@@ -221,18 +177,11 @@ pub(in crate::log) fn index_of(
     base_offset: i64,
     end_position: u32,
     interval_bytes: u32,
-) -> (Vec<OffsetEntry>, Vec<TimeEntry>) {
+) -> io::Result<Scan> {
     let options = ScanOptions { interval_bytes, ..ScanOptions::known(base_offset) };
-    match scan(&map.first(end_position as usize), options, |_, _| {}) {
-        Ok(mut found) => {
-            found.finish_times();
-            (found.index, found.times)
-        }
-        Err(error) => {
-            warn!(%error, "a segment cannot be scanned for its index");
-            (Vec::new(), Vec::new())
-        }
-    }
+    let mut found = scan(&map.first(end_position as usize), options, |_, _| {})?;
+    found.finish_times();
+    Ok(found)
 }
 
 /// The position after the batch at `position`.

@@ -4,10 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use parking_lot::RwLock;
 
+use super::index::Index;
 use super::scan::next_position;
 use super::{BlockingIo, Segment};
 use crate::log::error::ReadError;
+use crate::log::format::index::IndexEntry;
 use crate::log::format::offset;
 use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use crate::sys::Map;
@@ -28,8 +31,20 @@ impl Segment {
     /// The position from the index where a search for `offset` begins.
     fn floor(self: &Arc<Self>, offset: i64) -> Result<u32, BlockingIo> {
         let relative = u32::try_from((offset - self.base_offset).max(0)).unwrap_or(u32::MAX);
-        let floor = self.with_index(|index| index.floor_by_offset(relative));
-        Ok(floor.ok_or_else(|| BlockingIo::Segment(Arc::clone(self)))?.map_or(0, |entry| entry.position))
+        if relative == 0 {
+            return Ok(0);
+        }
+        let floor = self.floor_in(&self.indexes.offsets, |entry| entry.relative_offset <= relative)?;
+        Ok(floor.map_or(0, |entry| entry.position))
+    }
+
+    /// The last entry of one of this segment's indexes for which `holds` is true.
+    pub fn floor_in<E: IndexEntry>(
+        self: &Arc<Self>,
+        index: &RwLock<Index<E>>,
+        holds: impl Fn(&E) -> bool,
+    ) -> Result<Option<E>, BlockingIo> {
+        index.read().floor(holds).map_err(|needed| BlockingIo::Index(Arc::clone(self), E::FILE, needed))
     }
 
     /// The first batch at or after `position` that ends at or after `offset`.
@@ -87,8 +102,7 @@ impl Segment {
         limit: u32,
     ) -> Result<(u32, Option<i64>), BlockingIo> {
         let (_, end_position) = self.tail();
-        let floor = self.with_index(|index| index.floor_by_position(limit));
-        let floor = floor.ok_or_else(|| BlockingIo::Segment(Arc::clone(self)))?;
+        let floor = self.floor_in(&self.indexes.offsets, |entry| entry.position <= limit)?;
 
         let mut position = floor.map_or(0, |entry| entry.position).max(from);
         let mut next_offset = None;

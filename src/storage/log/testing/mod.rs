@@ -15,7 +15,7 @@ use tempfile::TempDir;
 use uuid::Uuid;
 
 use crate::config::{CleanerConfig, TopicConfig};
-use crate::log::background::io_threads::Work;
+use crate::log::background::io_threads::{SYNC_THREADS, Work};
 use crate::log::{
     AppendInfo, AppendOptions, AppendResult, Log, LogDirs, LogDirsOptions, LogOptions, ReadOptions,
     RemovalReason, Storage, Unusable,
@@ -181,7 +181,7 @@ pub fn block_on<T>(future: impl Future<Output = T>) -> T {
 pub(in crate::log) fn block_threads(storage: &Storage, work: Work) -> mpsc::Sender<()> {
     let (release, held) = mpsc::channel();
     let held = Arc::new(Mutex::new(held));
-    for _ in 0..8 {
+    for _ in 0..SYNC_THREADS {
         let held = Arc::clone(&held);
         storage.run(work, move || {
             // Returns when the sender is dropped.

@@ -270,7 +270,7 @@ fn with_full_disk_at_any_step(
             check(&log);
         }
         if is_done {
-            assert!(steps > 3, "{steps} steps");
+            assert!(steps > 2, "{steps} steps");
             return;
         }
     }

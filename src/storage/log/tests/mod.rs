@@ -7,6 +7,7 @@ mod failing_disks;
 mod guards;
 mod model;
 mod moving;
+mod points;
 mod reading;
 mod reading_behind;
 mod recovery;

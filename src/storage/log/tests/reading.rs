@@ -117,7 +117,7 @@ fn sealed_segments_over_limit_are_closed_and_reopened() {
         assert_eq!(consume(&log, from, 2000, 5000), all[from as usize..]);
     }
     let segments = log.segments().unwrap();
-    let open = segments.iter().filter(|segment| segment.with_index(|_| ()).is_some()).count();
+    let open = segments.iter().filter(|segment| segment.is_mapped()).count();
     assert!(open < segments.len(), "{open} of {} are open", segments.len());
 }
 

@@ -8,6 +8,7 @@ use crate::cli::prelude::*;
 use crate::cli::run::dev_store;
 use crate::log::adopt::SourceDirectory;
 use crate::log::format::file_names::KRAFT_DIRECTORY;
+use crate::log::invalidate_segment_lists;
 use crate::metadata::backup::Backup;
 use crate::migration::kraft::export::{Directories, Release, export};
 use crate::sys::Volume;
@@ -73,6 +74,7 @@ pub async fn run(args: ExportArgs) -> Outcome {
         continue_as_owner_of(directory.path()).map_err(failed)?;
         let volume = Volume::open(directory.path()).map_err(failed)?;
         own_files(&volume, directory).map_err(failed)?;
+        invalidate_segment_lists(&volume).map_err(failed)?;
         // Removes an earlier export: Kafka would read the snapshot with the highest offset. A broker that ran since then has left a file.
         let is_file = read::is_file(&directory.path().join(KRAFT_DIRECTORY));
         let remove = if is_file { Volume::remove_file } else { Volume::remove_directory };

@@ -8,7 +8,8 @@ use crate::log::background::io_threads::Work;
 use crate::log::format::file_names::SegmentFile;
 use crate::log::log_dir::offset_checkpoints::Checkpoint;
 use crate::log::partition_log::Log;
-use crate::log::segment::Segment;
+use crate::log::segment::index::NotLoaded;
+use crate::log::segment::{BlockingIo, Segment};
 use crate::types::Offset;
 
 /// The most that is loaded and checked in one step. A reader that has caught up waits for one step.
@@ -60,6 +61,14 @@ impl Log {
         }
     }
 
+    /// The reader's fetches end at other positions than the steps here, and need the index for that.
+    fn load_index_ahead(&self, cursor: ReadCursor) {
+        let segments = self.segments().unwrap_or_default();
+        if let Some(segment) = cursor.segment_in(&segments).and_then(|at| segments.get(at)) {
+            let _ = self.provide(BlockingIo::Index(Arc::clone(segment), SegmentFile::Index, NotLoaded(0)));
+        }
+    }
+
     /// Makes the reads that the reader will make. It gets their errors itself.
     fn read_and_drop(&self, mut cursor: ReadCursor, end: Offset, mut bytes: usize) {
         while bytes > 0 {
@@ -75,6 +84,9 @@ impl Log {
                 return;
             }
 
+            if next.segment != cursor.segment {
+                self.load_index_ahead(next);
+            }
             cursor = next;
             bytes = bytes.saturating_sub(read.size_bytes);
         }

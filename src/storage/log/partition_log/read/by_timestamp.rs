@@ -3,9 +3,11 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
+use super::segment_of;
 use crate::config::TopicConfig;
 use crate::log::background::io_threads::Work;
 use crate::log::error::ReadError;
+use crate::log::format::index::TimeEntry;
 use crate::log::format::offset;
 use crate::log::partition_log::Log;
 use crate::log::partition_log::write::validate::plain_bytes_max;
@@ -75,7 +77,7 @@ impl Log {
         })
     }
 
-    /// Runs `read` on a storage thread, and repeats it if a cleaned segment replaced one that it needed.
+    /// Runs `read` on a storage thread, and repeats it if a segment that it needed has left the log.
     fn search<T: Send + 'static>(
         self: &Arc<Self>,
         read: impl Fn(&Arc<Self>, &[Arc<Segment>]) -> Result<T, ReadError> + Send + 'static,
@@ -83,14 +85,27 @@ impl Log {
         self.when_open(Work::LookUp, move |log| {
             loop {
                 let segments = log.segments().ok_or_else(|| log.why_closed())?;
-                let found = read(log, &segments);
-                if !segments.iter().any(|segment| segment.is_replaced()) {
+                log.touch();
+                let first = segment_of(&segments, log.log_start_offset().get());
+                let found = read(log, segments.get(first..).unwrap_or_default());
+
+                let has_left = |segment| found.is_err() && !log.has_segment(segment);
+                if !segments.iter().any(|segment| segment.is_replaced() || has_left(segment)) {
                     return found;
                 }
                 // The replacement is complete when this lock is free.
                 drop(log.swapping.read());
             }
         })
+    }
+
+    /// The last entry of a segment's time index for which `holds` is true. Waits for the disk.
+    pub(in crate::log) fn last_time_entry(
+        &self,
+        segment: &Arc<Segment>,
+        holds: impl Fn(&TimeEntry) -> bool,
+    ) -> Result<Option<TimeEntry>, ReadError> {
+        self.retry(|| segment.floor_in(&segment.indexes.times, &holds))
     }
 
     /// The first record of `segment` at or after offset `from` with at least `timestamp`.
@@ -100,10 +115,8 @@ impl Log {
         timestamp: Millis,
         from: i64,
     ) -> Result<Option<FoundOffset>, ReadError> {
-        let times = self.times_of(segment).unwrap_or_default();
         // Batches up to the last entry below the timestamp are all below it.
-        let after = times.partition_point(|entry| entry.timestamp < timestamp);
-        let floor = after.checked_sub(1).and_then(|at| times.get(at));
+        let floor = self.last_time_entry(segment, |entry| entry.timestamp < timestamp)?;
         let begin = floor.map_or(0, |entry| i64::from(entry.relative_offset)) + segment.base_offset();
         let end_position = segment.size_bytes();
         let map = self.retry(|| segment.map(end_position, self.config_ref().segment_bytes))?;

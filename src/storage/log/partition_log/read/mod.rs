@@ -13,7 +13,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use ketcd_base::info;
 use smallvec::SmallVec;
 
 use self::uncommitted::UncommittedRead;
@@ -22,11 +21,9 @@ use super::recovery::replay::load_aborted;
 use crate::log::background::io_threads::Work;
 use crate::log::error::{ReadError, Unusable};
 use crate::log::format::file_names::SegmentFile;
-use crate::log::format::index::{
-    OFFSET_ENTRY_BYTES, OffsetEntry, OffsetIndex, TimeEntry, decode_times, encode_times,
-};
 use crate::log::format::offset;
-use crate::log::segment::scan::{index_of, next_position};
+use crate::log::segment::index::NotLoaded;
+use crate::log::segment::scan::next_position;
 use crate::log::segment::verified_ranges::Damage;
 use crate::log::segment::{BlockingIo, Segment};
 use crate::sys::{FilesOfSlices, Map, MappedFile};
@@ -149,24 +146,17 @@ impl Log {
         match need {
             BlockingIo::Failed(error) => Err(error),
             BlockingIo::Open => Err(self.why_closed().into()),
-            BlockingIo::Segment(segment) => match self.open_segment(&segment) {
-                Ok(()) => Ok(()),
-                // Deleted meanwhile: the next attempt sees the new list.
-                Err(error) if error.kind() == ErrorKind::NotFound && !self.has_segment(&segment) => Ok(()),
-                Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::InvalidData) => {
-                    let offset = segment.base_offset();
-                    let reason = error.to_string().into();
-                    Err(self.mark_damaged(&segment, Damage { position: 0, offset, reason }))
-                }
-                Err(error) => Err(self.log_dir().write_error("open of a segment", error).into()),
-            },
+            BlockingIo::Segment(segment) => self.load(&segment, || self.open_segment(&segment)),
+            BlockingIo::Index(segment, kind, needed) => {
+                self.load(&segment, || self.load_index(&segment, kind, needed))
+            }
             BlockingIo::Check(segment, range) => match self.check(&segment, range) {
                 // The segment keeps the position of the damage: the next attempt reads up to it.
                 Err(ReadError::Damaged { .. }) => Ok(()),
                 checked => checked,
             },
             BlockingIo::Pages(segment, range) => {
-                let Ok(map) = segment.map(range.end, range.end) else { return Ok(()) };
+                let Some(map) = self.map_again(&segment, range.end)? else { return Ok(()) };
                 segment.forget_checks_if_evicted(&map, range.clone());
                 let log_dir = self.log_dir();
                 let _call = log_dir.volume.pending().begin("read");
@@ -176,18 +166,42 @@ impl Log {
         }
     }
 
-    /// Maps a sealed segment and its index. Rebuilds a missing or damaged index. Blocks on the disk.
-    ///
-    /// Errors: `NotFound` if the segment was replaced or deleted; otherwise the error of the system call.
-    pub(super) fn open_segment(&self, segment: &Arc<Segment>) -> io::Result<()> {
-        let _no_swap = self.swapping.read();
-        if segment.is_replaced() {
-            return Err(ErrorKind::NotFound.into());
+    /// The map of a segment that housekeeping may have unmapped since the caller used it. `None` if the segment is gone.
+    pub(super) fn map_again(
+        &self,
+        segment: &Arc<Segment>,
+        length: u32,
+    ) -> Result<Option<Arc<Map>>, ReadError> {
+        if let Err(need) = segment.map(length, length) {
+            self.provide(need)?;
         }
+        Ok(segment.map(length, length).ok())
+    }
 
+    /// Lets `open` use the files of a segment while they keep their names. If its records are missing, that is damage.
+    fn load(&self, segment: &Arc<Segment>, open: impl FnOnce() -> io::Result<()>) -> Result<(), ReadError> {
+        let no_swap = self.hold_file_names();
+        let opened = if segment.is_replaced() { Err(ErrorKind::NotFound.into()) } else { open() };
+        drop(no_swap);
+
+        match opened {
+            Ok(()) => Ok(()),
+            // It was deleted meanwhile: the next attempt sees the new segments.
+            Err(error) if error.kind() == ErrorKind::NotFound && !self.has_segment(segment) => Ok(()),
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::InvalidData) => {
+                let offset = segment.base_offset();
+                let reason = error.to_string().into();
+                Err(self.mark_damaged(segment, Damage { position: 0, offset, reason }))
+            }
+            Err(error) => Err(self.log_dir().write_error("open of a segment", error).into()),
+        }
+    }
+
+    /// Maps a sealed segment and its offset index. Blocks on the disk.
+    fn open_segment(&self, segment: &Arc<Segment>) -> io::Result<()> {
         let directory = self.directory();
         let volume = &self.log_dir().volume;
-        let (end_offset, end_position) = segment.tail();
+        let end_position = segment.size_bytes();
         let base = segment.base_offset();
         let file = volume.open_file(&SegmentFile::Log.path(&directory, base))?;
         if file.size()? < u64::from(end_position) {
@@ -195,77 +209,12 @@ impl Log {
         }
         let map = file.map(end_position as usize)?;
 
-        let path = SegmentFile::Index.path(&directory, base);
-        let index = match self.stored_index(base, end_offset, end_position)? {
-            Some(entries) if entries.is_empty() => OffsetIndex::Memory(entries),
-            Some(entries) => {
-                let bytes = entries.len() * OFFSET_ENTRY_BYTES;
-                OffsetIndex::Mapped(volume.open_file(&path)?.map(bytes)?.slice(0..bytes).unwrap_or_default())
-            }
-            None => self.rebuild_index(&map, base, end_position)?,
-        };
-
         if segment.with_aborted(|_| ()).is_none() {
             load_aborted(self, segment)?;
         }
 
-        segment.set_opened(map, index);
-        self.log_dir().opened_sealed(segment);
-        Ok(())
-    }
-
-    fn rebuild_index(&self, map: &Map, base: i64, end_position: u32) -> io::Result<OffsetIndex> {
-        let (entries, times) = index_of(map, base, end_position, self.config_ref().index_interval_bytes);
-        // A segment of few large batches has no index entries: nothing was lost.
-        let is_lost = !entries.is_empty();
-        let index = OffsetIndex::Memory(entries);
-
-        if is_lost {
-            info!(partition = %self.partition(), segment = base, "the index of a segment is rebuilt");
-            self.store_indexes(base, &index, &times)?;
-        }
-        Ok(index)
-    }
-
-    /// Writes the index files of the segment at `base`, unless the disk is full. Waits for the disk.
-    pub(super) fn store_indexes(
-        &self,
-        base: i64,
-        index: &OffsetIndex,
-        times: &[TimeEntry],
-    ) -> io::Result<()> {
-        let directory = self.directory();
-        let log_dir = self.log_dir();
-        log_dir.volume.write_unless_full(&SegmentFile::Index.path(&directory, base), &index.encode())?;
-        log_dir.volume.write_unless_full(&SegmentFile::TimeIndex.path(&directory, base), &encode_times(times))
-    }
-
-    /// The offset index in the file of the segment at `base`; `None` if it is missing or damaged. Waits for the disk.
-    pub(super) fn stored_index(
-        &self,
-        base: i64,
-        end_offset: i64,
-        end_position: u32,
-    ) -> io::Result<Option<Vec<OffsetEntry>>> {
-        let bytes = self.log_dir().volume.read(&SegmentFile::Index.path(&self.directory(), base))?;
-        let relative_end = u32::try_from(end_offset - base).unwrap_or(u32::MAX);
-        let entries = OffsetIndex::decode(&bytes.unwrap_or_default(), end_position, relative_end);
-        // An empty index of a segment larger than two index intervals was lost.
-        let may_be_empty = end_position / 2 <= self.config_ref().index_interval_bytes;
-        Ok(entries.filter(|entries| !entries.is_empty() || may_be_empty))
-    }
-
-    /// As [`Log::stored_index`], for the time index. Only that of an empty segment is empty.
-    pub(super) fn stored_times(
-        &self,
-        base: i64,
-        end_offset: i64,
-        end_position: u32,
-    ) -> io::Result<Option<Vec<TimeEntry>>> {
-        let bytes = self.log_dir().volume.read(&SegmentFile::TimeIndex.path(&self.directory(), base))?;
-        let relative_end = u32::try_from(end_offset - base).unwrap_or(u32::MAX);
-        let times = decode_times(&bytes.unwrap_or_default(), relative_end);
-        Ok(times.filter(|times| !times.is_empty() || end_position == 0))
+        segment.set_map(map);
+        self.load_index(segment, SegmentFile::Index, NotLoaded(0))
     }
 
     fn read_now(&self, from: i64, options: &ReadOptions) -> Result<Read, BlockingIo> {
@@ -405,7 +354,7 @@ impl Log {
         let committed =
             self.high_watermark().get().min(segment.stored_high_watermark.load(Ordering::Relaxed));
         range.len() >= SENDFILE_BYTES_MIN
-            && !segment.is_hot(range.start)
+            && !segment.is_near_end(range.start)
             && next_offset.is_some_and(|next| next <= committed)
     }
 }

@@ -1,5 +1,6 @@
 //! What consumers with `read_committed` need: the last stable offset and the aborted transactions.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -108,30 +109,59 @@ impl Log {
         from: Offset,
         to: Offset,
     ) -> MaybeFuture<Result<Vec<AbortedTransaction>, ReadError>> {
-        let from = from.get();
-        let to = to.get();
-        match self.aborted_now(from, to) {
-            Ok(found) => MaybeFuture::Ready(Ok(found)),
-            Err(_) => self.when_open(Work::Read, move |log| log.retry(|| log.aborted_now(from, to))),
-        }
-    }
-
-    fn aborted_now(&self, from: i64, to: i64) -> Result<Vec<AbortedTransaction>, BlockingIo> {
-        let segments = self.segments_ref();
-        let segments = segments.as_ref().ok_or(BlockingIo::Open)?;
-        let first = segments.partition_point(|segment| segment.end_offset() <= from);
-        let mut found = Vec::new();
-        for segment in segments.iter().skip(first) {
-            let is_complete = segment.with_aborted(|all| transactions::select(all, from, to, &mut found));
-            if is_complete.ok_or_else(|| BlockingIo::Segment(Arc::clone(segment)))? {
-                break;
+        let mut search =
+            AbortedSearch { offsets: from.get()..to.get(), next: Some(from.get()), found: Vec::new() };
+        while search.next.is_some() {
+            if search.step(self).is_err() {
+                return self.when_open(Work::Read, move |log| search.finish(log));
             }
         }
-        Ok(found)
+        MaybeFuture::Ready(Ok(search.found))
     }
 
     #[cfg(test)]
     pub(in crate::log) fn ended_transactions(&self) -> usize {
         self.undecided.transactions.lock().ended_count()
+    }
+}
+
+/// Collects aborted transactions segment by segment, because those of many segments are not in memory together.
+struct AbortedSearch {
+    offsets: Range<i64>,
+    /// The markers before this offset are collected; `None` when all are.
+    next: Option<i64>,
+    found: Vec<AbortedTransaction>,
+}
+
+impl AbortedSearch {
+    /// Goes on up to the first segment that must be opened. Fails only if that is the next one.
+    fn step(&mut self, log: &Log) -> Result<(), BlockingIo> {
+        let Some(next) = self.next else { return Ok(()) };
+        let segments = log.segments_ref();
+        let segments = segments.as_ref().ok_or(BlockingIo::Open)?;
+        let first = segments.partition_point(|segment| segment.end_offset() <= next);
+
+        let Range { start, end } = self.offsets;
+        for (number, segment) in segments.iter().skip(first).enumerate() {
+            match segment.with_aborted(|all| transactions::select(all, start, end, &mut self.found)) {
+                Some(true) => break,
+                Some(false) => {}
+                None if number == 0 => return Err(BlockingIo::Segment(Arc::clone(segment))),
+                None => {
+                    self.next = Some(segment.base_offset());
+                    return Ok(());
+                }
+            }
+        }
+        self.next = None;
+        Ok(())
+    }
+
+    /// Waits for the disk.
+    fn finish(mut self, log: &Log) -> Result<Vec<AbortedTransaction>, ReadError> {
+        while self.next.is_some() {
+            log.retry(|| self.step(log))?;
+        }
+        Ok(self.found)
     }
 }

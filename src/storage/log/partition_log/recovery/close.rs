@@ -15,12 +15,12 @@ use crate::sys::files::small_file::if_present;
 use crate::types::MaybeFuture;
 
 impl Log {
-    /// Writes the indexes, the producer snapshot and the epochs, then syncs and closes the files. The recovery point is then the log end.
+    /// Writes a point and the epochs and syncs the files, unless nothing has changed, and closes them. The recovery point is then the log end.
     /// Runs after all earlier work on the log's queue. The next use opens the log again.
     ///
     /// Returns what a clean stop must store; `None` if nothing is on the disk or the log was never recovered.
     pub(in crate::log) fn close_files(self: &Arc<Self>) -> MaybeFuture<Result<Option<LogEnd>, Unusable>> {
-        self.submit(Self::close_now)
+        self.submit_as(Work::Close, Self::close_now)
     }
 
     pub(super) fn close_now(self: &Arc<Self>, state: &mut WriterState) -> Result<Option<LogEnd>, Unusable> {
@@ -53,8 +53,11 @@ impl Log {
     pub(in crate::log) fn finish_files(&self, writer: &mut Writer) -> Result<(), Unusable> {
         self.log_dir().check()?;
         let failed = |error| self.log_dir().write_error("close", error);
+        if writer.is_unchanged() && !self.syncs.directory_dirty.load(Ordering::Acquire) {
+            return writer.segment.seal(writer.end.position).map_err(failed);
+        }
+
         writer.finish_segment(self).map_err(failed)?;
-        writer.write_snapshot(self).map_err(failed)?;
         self.note_names_changed();
         self.sync_now()?;
         Ok(())
@@ -92,18 +95,19 @@ impl Log {
         }
     }
 
-    /// Writes `leader-epoch-checkpoint` if it is outdated and the log has a directory.
-    pub(in crate::log) fn write_epochs(&self) -> Result<(), Unusable> {
+    /// Writes `leader-epoch-checkpoint` if it is outdated and the log has a directory. Returns whether it did, which also syncs that directory.
+    pub(in crate::log) fn write_epochs(&self) -> Result<bool, Unusable> {
         if !self.epochs.is_dirty.swap(false, Ordering::AcqRel) {
-            return Ok(());
+            return Ok(false);
         }
         let written = on_disk::write_epochs(&self.log_dir().volume, &self.directory(), &self.epoch_entries());
         if written.is_err() {
             self.epochs.is_dirty.store(true, Ordering::Release);
         }
         // The log may have no directory yet.
-        if_present(written).map_err(|error| self.log_dir().write_error("leader epoch checkpoint", error))?;
-        Ok(())
+        let written = if_present(written)
+            .map_err(|error| self.log_dir().write_error("leader epoch checkpoint", error))?;
+        Ok(written.is_some())
     }
 
     fn clean_end(&self, closed: &Closed) -> Option<LogEnd> {

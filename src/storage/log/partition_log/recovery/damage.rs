@@ -16,6 +16,7 @@ use crate::log::format::empty::empty_batches;
 use crate::log::format::file_names::SegmentFile;
 use crate::log::format::offset;
 use crate::log::partition_log::Log;
+use crate::log::partition_log::list_file::read_header;
 use crate::log::partition_log::writer_queue::{Closed, WriterState};
 use crate::log::segment::scan::{Scan, read_ahead};
 use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader, LOG_OVERHEAD_BYTES, MAGIC};
@@ -190,12 +191,7 @@ impl Log {
     fn has_batches(&self, bases: &[i64]) -> io::Result<bool> {
         for base in bases {
             let file = self.log_dir().volume.open_file(&SegmentFile::Log.path(&self.directory(), *base))?;
-            let mut head = [0; BATCH_HEADER_BYTES];
-            if file.size()? < head.len() as u64 {
-                continue;
-            }
-            file.read_exact_at(&mut head, 0)?;
-            if BatchHeader::parse(&head).is_ok_and(|header| header.base_offset >= *base) {
+            if read_header(&file, 0)?.is_some_and(|header| header.base_offset >= *base) {
                 return Ok(true);
             }
         }
@@ -235,7 +231,7 @@ pub(super) fn next_good_batch(
     mut at: usize,
     least: i64,
 ) -> io::Result<Option<(usize, BatchHeader)>> {
-    let mut present = 0;
+    let mut present = at;
     while at + BATCH_HEADER_BYTES <= map.len() {
         present = read_ahead(map, present, at + BATCH_HEADER_BYTES)?;
         // Most bytes are zeros: a batch can only begin where the magic byte is right.

@@ -1,6 +1,8 @@
 //! Opens and closes logs, replaces segments so that a crash loses nothing, and finds and repairs damage.
 
+mod clean;
 mod close;
+mod unsynced;
 
 pub(in crate::log) mod damage;
 pub(super) mod open;

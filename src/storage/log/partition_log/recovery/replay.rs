@@ -4,6 +4,7 @@
 //! A producer snapshot at an offset is written after the index files of the segments before it. So only batches after the newest snapshot
 //! are read.
 
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
@@ -12,27 +13,33 @@ use ketcd_base::warn;
 use crate::log::format::file_names::SegmentFile;
 use crate::log::log_dir::gate;
 use crate::log::partition_log::Log;
-use crate::log::partition_log::writer::{Writer, write_aborted};
+use crate::log::partition_log::kept_points::KeptPoints;
+use crate::log::partition_log::list_file::has_last_batch_of;
+use crate::log::partition_log::writer::Writer;
 use crate::log::producers::transactions::{self, AbortedTransaction, OngoingTransactions};
 use crate::log::producers::{Producers, snapshot};
 use crate::log::segment::Segment;
+use crate::log::segment::list::Rows;
 use crate::log::segment::listing::Listing;
-use crate::log::segment::scan::{ScanOptions, scan};
+use crate::log::segment::scan::{ScanOptions, scan_from};
 use crate::protocol::records::batch::BATCH_HEADER_BYTES;
 use crate::protocol::records::marker::EndMarker;
 use crate::types::Millis;
 
 /// The state at an offset of the log, while batches are read.
-struct Replay {
+struct Replay<'a> {
     producers: Producers,
     undecided: OngoingTransactions,
+    /// They have the positions of snapshots.
+    rows: &'a Rows,
     now: Millis,
 }
 
-impl Replay {
-    fn new(log: &Log, producers: Producers) -> Self {
+impl<'a> Replay<'a> {
+    fn new(log: &Log, rows: &'a Rows, producers: Producers) -> Self {
         let open = producers.iter().filter_map(|(_, state)| state.transaction_start);
-        Self { undecided: OngoingTransactions::new(open), producers, now: log.log_dir().clock.latest_ms() }
+        let now = log.log_dir().clock.latest_ms();
+        Self { undecided: OngoingTransactions::new(open), producers, rows, now }
     }
 
     /// The aborted transactions of `segment`: before the snapshot at `from` those in the index file, after it those in the batches. The
@@ -41,12 +48,22 @@ impl Replay {
         &mut self,
         log: &Log,
         segment: &Segment,
-        has_index: bool,
+        listing: &Listing,
         from: i64,
     ) -> io::Result<Vec<AbortedTransaction>> {
-        let is_indexed = has_index && segment.base_offset() < from;
-        let mut aborted = if is_indexed { read_aborted(log, segment)? } else { Vec::new() };
-        aborted.retain(|transaction| transaction.last_offset < from);
+        let mut aborted = Vec::new();
+        if segment.base_offset() < from {
+            // The file was written for the newest snapshot, whose records may be gone.
+            let end = segment.end_offset().max(listing.snapshots.last().copied().unwrap_or_default());
+            aborted = read_aborted(log, segment, end)?;
+            aborted.retain(|transaction| transaction.last_offset < from);
+
+            let listed = self.rows.ending_at(from).and_then(|row| row.aborted);
+            if listed.is_some_and(|listed| listed != aborted.len()) {
+                return Err(io::Error::new(ErrorKind::InvalidData, "a .txnindex is missing or incomplete"));
+            }
+        }
+
         aborted.extend(self.read(log, segment, from)?);
         Ok(aborted)
     }
@@ -58,8 +75,14 @@ impl Replay {
             return Ok(aborted);
         }
         let path = SegmentFile::Log.path(&log.directory(), segment.base_offset());
-        let map = log.log_dir().volume.open_file(&path)?.map(segment.size_bytes() as usize)?;
-        scan(&map, ScanOptions::known(segment.base_offset()), |header, batch| {
+        let file = log.log_dir().volume.open_file(&path)?;
+        let position = match self.rows.of_segment(segment.base_offset()).find(|row| row.end.offset <= from) {
+            Some(row) if has_last_batch_of(&file, row)? => row.end.position,
+            _ => 0,
+        };
+
+        let map = file.map(segment.size_bytes() as usize)?;
+        scan_from(&map, position, ScanOptions::known(segment.base_offset()), |header, batch| {
             if header.base_offset >= from {
                 let body = if header.is_control() { batch.get(BATCH_HEADER_BYTES..) } else { None };
                 let marker = body.and_then(|body| EndMarker::read(header, body));
@@ -76,38 +99,48 @@ impl Replay {
 pub(in crate::log) fn load_producers(
     log: &Arc<Log>,
     listing: &Listing,
+    rows: &Rows,
     segments: &[Arc<Segment>],
     writer: &Writer,
 ) -> io::Result<Producers> {
-    match load(log, listing, segments, writer) {
+    match load(log, listing, rows, segments, writer) {
         Err(error) if error.kind() == ErrorKind::InvalidData => {
-            warn!(partition = %log.partition(), %error, "the producer state is rebuilt from all batches");
-            remove_snapshots(log)?;
-            load(log, &Listing { snapshots: Vec::new(), ..listing.clone() }, segments, writer)
+            warn!(partition = %log.partition(), %error, "the producer state is rebuilt from the start of a segment");
+            let (snapshots, inside): (Vec<i64>, Vec<i64>) =
+                listing.snapshots.iter().partition(|at| listing.bases.binary_search(at).is_ok());
+            for at in inside {
+                remove_snapshot(log, at)?;
+            }
+            load(log, &Listing { snapshots, ..listing.clone() }, rows, segments, writer)
         }
         loaded => loaded,
     }
 }
 
-fn load(log: &Log, listing: &Listing, segments: &[Arc<Segment>], writer: &Writer) -> io::Result<Producers> {
-    let (from, producers) = load_snapshot(log, listing, writer.end.offset)?;
-    let mut replay = Replay::new(log, producers);
+fn load(
+    log: &Log,
+    listing: &Listing,
+    rows: &Rows,
+    segments: &[Arc<Segment>],
+    writer: &Writer,
+) -> io::Result<Producers> {
+    let (from, producers) = load_snapshot(log, listing, rows, writer.end.offset)?;
+    let mut replay = Replay::new(log, rows, producers);
     for segment in segments {
         let has_index = listing.aborted.contains(&segment.base_offset());
         if segment.end_offset() <= from {
             segment.set_aborted((!has_index).then(Vec::new));
             continue;
         }
-        let aborted = replay.continue_index(log, segment, has_index, from)?;
+        let aborted = replay.continue_index(log, segment, listing, from)?;
         let is_outdated = has_index || !aborted.is_empty();
         segment.set_aborted(Some(aborted));
         if is_outdated {
-            write_aborted(log, segment)?;
+            log.store_aborted(segment, i64::MAX)?;
         }
     }
     let active = &writer.segment;
-    let has_index = listing.aborted.contains(&active.base_offset());
-    active.set_aborted(Some(replay.continue_index(log, active, has_index, from)?));
+    active.set_aborted(Some(replay.continue_index(log, active, listing, from)?));
     let Replay { mut producers, undecided, .. } = replay;
     log.set_undecided(undecided);
     if from < writer.end.offset {
@@ -117,52 +150,76 @@ fn load(log: &Log, listing: &Listing, segments: &[Arc<Segment>], writer: &Writer
 }
 
 /// Reads the newest valid snapshot up to `end` and its offset. Removes those that are no longer needed.
-fn load_snapshot(log: &Log, listing: &Listing, end: i64) -> io::Result<(i64, Producers)> {
-    let volume = &log.log_dir().volume;
+fn load_snapshot(log: &Log, listing: &Listing, rows: &Rows, end: i64) -> io::Result<(i64, Producers)> {
+    let log_dir = log.log_dir();
+    let offsets = listing.bases.first().copied().unwrap_or_default()..=end;
     let mut loaded = None;
+    let mut points = BTreeSet::new();
+
     for at in listing.snapshots.iter().copied().rev() {
-        let path = SegmentFile::Snapshot.path(&log.directory(), at);
-        if loaded.is_none() && at <= end {
-            loaded = volume.read(&path)?.and_then(|bytes| snapshot::decode(&bytes)).map(|state| (at, state));
-            if loaded.is_some() {
-                continue;
-            }
-        }
-        if at > end || loaded.is_none() || listing.bases.binary_search(&at).is_err() {
-            gate::remove_other_file(volume, &path)?;
+        if !offsets.contains(&at) {
+            remove_snapshot(log, at)?;
+        } else if loaded.is_none() {
+            let file = log_dir.volume.read(&SegmentFile::Snapshot.path(&log.directory(), at))?;
+            loaded = file.and_then(|file| snapshot::decode(&file)).map(|producers| (at, producers));
+            keep_or_remove(log, &mut points, at, loaded.is_some())?;
+        } else if listing.bases.binary_search(&at).is_err() {
+            keep_or_remove(log, &mut points, at, rows.ending_at(at).is_some())?;
         }
     }
-    Ok(loaded.unwrap_or((0, Producers::default())))
+
+    // ORDER: a power failure must not bring a snapshot back when its offset has other records.
+    if listing.snapshots.last().is_some_and(|newest| *newest > end) {
+        log_dir.volume.sync_directory(&log.directory())?;
+    }
+
+    log.lock_list().points = KeptPoints::new(points, log.recovery_point().get(), log_dir.clock.elapsed());
+    Ok(loaded.unwrap_or_default())
+}
+
+fn keep_or_remove(log: &Log, points: &mut BTreeSet<i64>, at: i64, is_usable: bool) -> io::Result<()> {
+    if !is_usable {
+        return remove_snapshot(log, at);
+    }
+    points.insert(at);
+    Ok(())
+}
+
+fn remove_snapshot(log: &Log, at: i64) -> io::Result<()> {
+    gate::remove_other_file(&log.log_dir().volume, &SegmentFile::Snapshot.path(&log.directory(), at))
 }
 
 /// Loads the aborted transactions of a sealed segment from its `.txnindex`. Rebuilds a damaged one from the batches, if the producer
 /// snapshot at the segment's base offset is valid.
 pub(in crate::log) fn load_aborted(log: &Log, segment: &Segment) -> io::Result<()> {
-    let aborted = match read_aborted(log, segment) {
-        Err(error) if error.kind() == ErrorKind::InvalidData => {
-            warn!(partition = %log.partition(), %error, "the index of aborted transactions is rebuilt");
-            let path = SegmentFile::Snapshot.path(&log.directory(), segment.base_offset());
-            let bytes = log.log_dir().volume.read(&path)?.unwrap_or_default();
-            let mut replay = Replay::new(log, snapshot::decode(&bytes).ok_or(error)?);
-            replay.read(log, segment, segment.base_offset())?
-        }
-        read => read?,
-    };
+    match read_aborted(log, segment, segment.end_offset()) {
+        Err(error) if error.kind() == ErrorKind::InvalidData => rebuild_aborted(log, segment, error),
+        read => read.map(|aborted| segment.set_aborted(Some(aborted))),
+    }
+}
+
+fn rebuild_aborted(log: &Log, segment: &Segment, error: io::Error) -> io::Result<()> {
+    warn!(partition = %log.partition(), %error, "the index of aborted transactions is rebuilt");
+    let path = SegmentFile::Snapshot.path(&log.directory(), segment.base_offset());
+    let bytes = log.log_dir().volume.read(&path)?.unwrap_or_default();
+    let producers = snapshot::decode(&bytes).ok_or(error)?;
+
+    let aborted = Replay::new(log, &Rows::default(), producers).read(log, segment, segment.base_offset())?;
     segment.set_aborted(Some(aborted));
     Ok(())
 }
 
-fn read_aborted(log: &Log, segment: &Segment) -> io::Result<Vec<AbortedTransaction>> {
+fn read_aborted(log: &Log, segment: &Segment, end: i64) -> io::Result<Vec<AbortedTransaction>> {
     let path = SegmentFile::TxnIndex.path(&log.directory(), segment.base_offset());
     let bytes = log.log_dir().volume.read(&path)?.unwrap_or_default();
-    transactions::decode_index(&bytes, segment.base_offset(), segment.end_offset())
+    transactions::decode_index(&bytes, segment.base_offset(), end)
         .ok_or_else(|| io::Error::new(ErrorKind::InvalidData, format!("{path} is damaged")))
 }
 
 /// Removes all producer snapshots, when a log restarts empty.
 pub(in crate::log) fn remove_snapshots(log: &Log) -> io::Result<()> {
     for at in Listing::read(&log.log_dir().volume, &log.directory())?.unwrap_or_default().snapshots {
-        gate::remove_other_file(&log.log_dir().volume, &SegmentFile::Snapshot.path(&log.directory(), at))?;
+        remove_snapshot(log, at)?;
     }
     Ok(())
 }

@@ -10,12 +10,18 @@ use crate::log::format::index;
 use crate::log::log_dir::gate::{self, Permit};
 use crate::log::partition_log::Log;
 use crate::log::segment::Segment;
-use crate::log::segment::scan::{map_segment, next_position};
+use crate::log::segment::list::Rows;
+use crate::log::segment::scan::{Scan, map_segment, next_position};
 use crate::protocol::records::batch::BatchHeader;
 use crate::sys::Volume;
 
 /// The first `count` of the segments at `bases`, closed. Each ends where the next begins.
-pub(super) fn sealed_before(log: &Log, bases: &[i64], count: usize) -> io::Result<Vec<Arc<Segment>>> {
+pub(super) fn sealed_before(
+    log: &Log,
+    rows: &Rows,
+    bases: &[i64],
+    count: usize,
+) -> io::Result<Vec<Arc<Segment>>> {
     let directory = log.directory();
     let volume = &log.log_dir().volume;
     let ends = bases.iter().skip(1);
@@ -24,7 +30,10 @@ pub(super) fn sealed_before(log: &Log, bases: &[i64], count: usize) -> io::Resul
         remove_foreign_batches(log, *base, *end)?;
         let path = SegmentFile::Log.path(&directory, *base);
         let size = u32::try_from(volume.file_size(&path)?.unwrap_or_default()).unwrap_or(u32::MAX);
-        segments.push(Arc::new(Segment::sealed(*base, size, *end)));
+        segments.push(Arc::new(match rows.at(*base, size) {
+            Some(row) => Segment::sealed_after(Scan::at(row), *end),
+            None => Segment::sealed(*base, size, *end),
+        }));
     }
     Ok(segments)
 }

@@ -2,12 +2,12 @@
 //!
 //! The steps, and what a start does after a crash at each:
 //!
-//! 1. `.log.cleaned` is written and synced, then `.index.cleaned` and `.timeindex.cleaned`. *Until here: the start removes the cleaned
-//!    files.*
+//! 1. `.log.cleaned` is written and synced, the old segments lose their rows in the list, and `.index.cleaned` and `.timeindex.cleaned` are
+//!    written. *Until here: the start removes the cleaned files.*
 //! 2. They are renamed to `.index.swap`, `.timeindex.swap` and, last, `.log.swap`; the directory is synced. *From `.log.swap` on the start
 //!    completes the swap.*
 //! 3. The files of the old segments are renamed to `.deleted`. *A start removes those that lie within the swapped segment.*
-//! 4. The `.swap` files get their final names, `.log` last; the directory is synced.
+//! 4. The `.swap` files get their final names, `.log` last; the directory is synced. The new segment gets a row.
 //!
 //! After a crash between 3 and 4, an old segment may remain that lies after the last record of the new one. Its records are back until the
 //! next cleaning removes them, as in Kafka's `LogLoader`. Readers keep the maps of the old files (rule S3).
@@ -21,13 +21,15 @@ use ketcd_base::{debug, info};
 use super::open::remove_files;
 use crate::log::error::Unusable;
 use crate::log::format::file_names::{CLEANED_SUFFIX, DELETED_SUFFIX, SWAP_SUFFIX, SegmentFile};
+use crate::log::format::index::{FileSum, IndexSums};
 use crate::log::log_dir::gate::{self, Permit};
 use crate::log::partition_log::Log;
 use crate::log::partition_log::writer_queue::WriterState;
 use crate::log::producers::transactions::decode_index;
 use crate::log::removal_reason::RemovalReason;
 use crate::log::segment::Segment;
-use crate::log::segment::scan::{ScanOptions, map_file, scan};
+use crate::log::segment::end::SegmentEnd;
+use crate::log::segment::scan::{Scan, ScanOptions, map_file, scan};
 use crate::protocol::records::batch::BatchHeader;
 use crate::sys::files::small_file::if_present;
 use crate::types::Offset;
@@ -37,10 +39,8 @@ const FILES: [SegmentFile; 3] = [SegmentFile::Index, SegmentFile::TimeIndex, Seg
 
 /// A cleaned segment whose bytes are on the disk.
 #[derive(Debug)]
-pub struct CleanedSegment {
-    pub base_offset: i64,
-    pub size_bytes: u32,
-    pub largest_timestamp: i64,
+pub(in crate::log) struct CleanedSegment {
+    pub end: SegmentEnd,
     /// The bytes of its `.index`.
     pub index: Vec<u8>,
     /// The bytes of its `.timeindex`.
@@ -61,14 +61,14 @@ pub fn swap(
 ) -> Result<Arc<Segment>, Unusable> {
     log.writer(state)?;
     let Some((before, after)) = surroundings(log, sources) else {
-        discard(log, cleaned.base_offset);
+        discard(log, cleaned.end.base_offset);
         return Err(Unusable::Closed);
     };
 
-    let end = sources.last().map_or(cleaned.base_offset, |last| last.end_offset()).min(keys_end.get());
-    let permit = log.permit(RemovalReason::Compaction { keys_end }, cleaned.base_offset..end)?;
-    if let Err(error) = prepare(log, cleaned) {
-        discard(log, cleaned.base_offset);
+    let end = sources.last().map_or(cleaned.end.base_offset, |last| last.end_offset()).min(keys_end.get());
+    let permit = log.permit(RemovalReason::Compaction { keys_end }, cleaned.end.base_offset..end)?;
+    if let Err(error) = prepare(log, sources, cleaned) {
+        discard(log, cleaned.end.base_offset);
         return Err(log.log_dir().write_error("cleaning", error));
     }
     commit(log, &permit, sources, cleaned, before, after).map_err(|error| {
@@ -93,10 +93,13 @@ fn surroundings(log: &Log, sources: &[Arc<Segment>]) -> Option<(Segments, Segmen
 }
 
 /// Steps 1 and 2, up to the rename that commits the swap.
-fn prepare(log: &Log, cleaned: &CleanedSegment) -> std::io::Result<()> {
+fn prepare(log: &Log, sources: &[Arc<Segment>], cleaned: &CleanedSegment) -> std::io::Result<()> {
+    let end = sources.last().map_or(cleaned.end.base_offset, |last| last.base_offset());
+    log.retain_rows(|row| !(cleaned.end.base_offset..=end).contains(&row.end.base_offset))?;
+
     let volume = &log.log_dir().volume;
     let directory = log.directory();
-    let path = |kind: SegmentFile| kind.path(&directory, cleaned.base_offset);
+    let path = |kind: SegmentFile| kind.path(&directory, cleaned.end.base_offset);
     for (kind, bytes) in [(SegmentFile::Index, &cleaned.index), (SegmentFile::TimeIndex, &cleaned.times)] {
         volume.write_rebuildable(&format!("{}{CLEANED_SUFFIX}", path(kind)), bytes)?;
     }
@@ -120,9 +123,10 @@ fn commit(
     let directory = log.directory();
     // ORDER: the swap is synced before an old file is removed.
     volume.sync_directory(&directory)?;
-    let end_offset = sources.last().map_or(cleaned.base_offset, |last| last.end_offset());
-    let segment = Arc::new(Segment::sealed(cleaned.base_offset, cleaned.size_bytes, end_offset));
-    segment.set_largest_timestamp(cleaned.largest_timestamp);
+    let end_offset = sources.last().map_or(cleaned.end.base_offset, |last| last.end_offset());
+    let stored = IndexSums { offsets: FileSum::of(&cleaned.index), times: FileSum::of(&cleaned.times) };
+    let found = Scan { end: cleaned.end, stored, ..Scan::of_empty(cleaned.end.base_offset) };
+    let segment = Arc::new(Segment::sealed_after(found, end_offset));
     if cleaned.keeps_txn_index {
         segment.set_aborted(None);
     }
@@ -132,7 +136,7 @@ fn commit(
         for source in sources {
             source.set_replaced();
             // The producer snapshot at the first segment's base offset is still valid.
-            let kinds = if source.base_offset() != cleaned.base_offset {
+            let kinds = if source.base_offset() != cleaned.end.base_offset {
                 &SegmentFile::ALL[..]
             } else if cleaned.keeps_txn_index {
                 &FILES[..]
@@ -142,17 +146,22 @@ fn commit(
             remove_files(log, permit, source.base_offset(), kinds)?;
         }
         for kind in FILES {
-            let path = kind.path(&directory, cleaned.base_offset);
+            let path = kind.path(&directory, cleaned.end.base_offset);
             volume.rename(&format!("{path}{SWAP_SUFFIX}"), &path)?;
         }
         let all = before.into_iter().chain([Arc::clone(&segment)]).chain(after);
         log.set_segments(Some(all.collect()));
     }
     let old: u64 = sources.iter().map(|source| u64::from(source.size_bytes())).sum();
-    log.size_bytes.fetch_add(u64::from(cleaned.size_bytes), Ordering::Relaxed);
+    log.size_bytes.fetch_add(u64::from(cleaned.end.position), Ordering::Relaxed);
     log.size_bytes.fetch_sub(old, Ordering::Relaxed);
     log.note_first_timestamp();
     volume.sync_directory(&directory)?;
+
+    if let Some(row) = log.row_of(&cleaned.end, stored) {
+        let appended = log.append_row(&mut log.lock_list(), &row);
+        log.report_optional(appended);
+    }
     Ok(segment)
 }
 

@@ -11,13 +11,13 @@ use std::sync::Arc;
 use ketcd_base::error;
 
 use crate::log::error::{ReadError, Unusable};
-use crate::log::format::index::OffsetIndex;
 use crate::log::format::offset;
 use crate::log::partition_log::Log;
 use crate::log::partition_log::writer_queue::WriterState;
 use crate::log::removal_reason::RemovalReason;
 use crate::log::segment::Segment;
-use crate::log::segment::scan::{Scan, ScanOptions, SegmentEnd, continues, scan, scan_from};
+use crate::log::segment::end::SegmentEnd;
+use crate::log::segment::scan::{Scan, ScanOptions, continues, scan, scan_from};
 use crate::log::segment::verified_ranges::Damage;
 use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use crate::sys::Map;
@@ -82,8 +82,7 @@ impl Log {
     /// Checks the batches in `range` of a segment. `range` must start at a batch. Waits for the disk.
     pub(in crate::log) fn check(&self, segment: &Arc<Segment>, range: Range<u32>) -> Result<(), ReadError> {
         let (end_offset, end_position) = segment.tail();
-        // The segment was closed meanwhile: the next attempt opens it again.
-        let Ok(map) = segment.map(end_position, end_position) else { return Ok(()) };
+        let Some(map) = self.map_again(segment, end_position)? else { return Ok(()) };
         let map = map.first(end_position as usize);
         let options = ScanOptions {
             verify_from: i64::MIN,
@@ -99,9 +98,12 @@ impl Log {
         // Check from the start of the segment, to find its first damage.
         let found = scan(&map, options, |_, _| {}).map_err(failed)?;
         let Some(reason) = reason_of_damage(&found, end_position, options) else {
-            if segment.is_sealed() {
+            if segment.is_sealed() && segment.size_bytes() == end_position {
                 // A wrong entry in the index file can hide a batch.
-                segment.set_checked_index(OffsetIndex::Memory(found.index));
+                self.report_optional(self.correct_index(segment, found.index));
+                segment.note_index_checked();
+            } else {
+                segment.indexes.offsets.write().distrust();
             }
             segment.note_checked(0..end_position);
             return Ok(());
@@ -149,8 +151,8 @@ impl Log {
         }
     }
 
-    /// Whether offsets may be missing, because the log is or was compacted. May wait for the disk.
-    pub(super) fn may_have_gaps(&self) -> bool {
+    /// Whether offsets may be missing, because the log is or was compacted.
+    pub(in crate::log) fn may_have_gaps(&self) -> bool {
         self.config_ref().cleanup_compact || self.cleaned_offset().is_some()
     }
 }

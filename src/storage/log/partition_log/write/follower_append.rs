@@ -127,7 +127,7 @@ impl Incoming {
     /// Appends batches as long as this does not wait for a disk. `Ok(false)`: some are left.
     fn write_while_room(
         &mut self,
-        log: &Log,
+        log: &Arc<Log>,
         writer: &mut Writer,
         config: &TopicConfig,
         now: Millis,
@@ -180,7 +180,7 @@ impl Incoming {
 }
 
 fn write(
-    log: &Log,
+    log: &Arc<Log>,
     writer: &mut Writer,
     header: &BatchHeader,
     bytes: &Bytes,

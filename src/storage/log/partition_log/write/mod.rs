@@ -2,6 +2,7 @@
 
 pub(in crate::log) mod append;
 mod follower_append;
+mod points;
 mod retention;
 pub(in crate::log) mod set_aside;
 pub(super) mod sync;

@@ -10,14 +10,11 @@ use ketcd_base::warn;
 use crate::config::TopicConfig;
 use crate::log::error::{ReadError, Unusable};
 use crate::log::format::file_names::SegmentFile;
-use crate::log::format::index::TimeEntry;
-use crate::log::log_dir::offset_checkpoints::Checkpoint;
 use crate::log::partition_log::Log;
 use crate::log::partition_log::recovery::open::{first_offset, remove_files};
 use crate::log::partition_log::writer_queue::WriterState;
 use crate::log::removal_reason::RemovalReason;
 use crate::log::segment::Segment;
-use crate::log::segment::scan::{index_of, map_segment};
 use crate::types::{MaybeFuture, Millis, Offset};
 
 impl Log {
@@ -46,7 +43,7 @@ impl Log {
         }
 
         let reason = RemovalReason::DeleteRecords { who: who.to_owned() };
-        self.submit(move |log, state| {
+        let raised = self.submit(move |log, state| {
             log.writer(state)?;
             if before > log.high_watermark() {
                 let start = log.log_start_offset();
@@ -54,13 +51,30 @@ impl Log {
                 return Err(ReadError::OffsetOutOfRange { offset: before.get(), start, end });
             }
             if before > log.log_start_offset() {
-                match log.store_offset(Checkpoint::LogStart, before) {
-                    Ok(()) | Err(Unusable::DiskFull { .. }) => {}
-                    Err(error) => return Err(error.into()),
-                }
                 log.begin_later(state, before, reason)?;
             }
-            Ok(log.log_start_offset())
+            // An earlier request may have raised the offset, and still wait for the disk.
+            Ok((log.log_start_offset(), log.store_log_start()))
+        });
+
+        MaybeFuture::Pending(Box::pin(async move {
+            let (start, stored) = raised.await?;
+            match stored.await {
+                Ok(()) | Err(Unusable::DiskFull { .. }) => Ok(start),
+                Err(error) => Err(error.into()),
+            }
+        }))
+    }
+
+    /// Stores the log start offset together with those of other logs.
+    fn store_log_start(self: &Arc<Self>) -> MaybeFuture<Result<(), Unusable>> {
+        let log = Arc::clone(self);
+        let directory_id = self.directory_id();
+        self.log_dir().store_log_start(move |offsets| {
+            // A move takes the offset along. It is read only now, because the log may have restarted at another one.
+            if log.directory_id() == directory_id && !log.is_removed() {
+                offsets.insert(log.partition().clone(), log.log_start_offset().get());
+            }
         })
     }
 
@@ -191,6 +205,7 @@ impl Log {
                 warn!(partition = %self.partition(), %error, "an index of a deleted segment cannot be removed");
             }
         }
+        self.report_optional(self.remove_outdated_snapshots());
         rolled.map(|()| deleted.len())
     }
 
@@ -255,35 +270,22 @@ impl Log {
         self.log_dir().volume.modified_ms(&path).ok().flatten().unwrap_or(Millis::MAX)
     }
 
-    /// The largest timestamp in a segment, from its time index if it is sealed. -1 if it has none; [`Millis::MAX`] if it cannot be read now,
+    /// The largest timestamp in a segment, from its time index if it has no row. -1 if it has none; [`Millis::MAX`] if it cannot be read now,
     /// so that the segment does not look old. Waits for the disk.
     pub(in crate::log) fn largest_timestamp_of(&self, segment: &Arc<Segment>) -> Millis {
         if let Some(timestamp) = segment.largest_timestamp() {
             return timestamp;
         }
-        let Some(times) = self.times_of(segment) else { return Millis::MAX };
-        let timestamp = times.last().map_or(-1, |entry| entry.timestamp);
-        segment.set_largest_timestamp(timestamp);
-        timestamp
-    }
+        if segment.size_bytes() == 0 {
+            return -1;
+        }
 
-    /// The time index of a segment; rebuilt if its file is missing or wrong. `None` if the segment was replaced or cannot be read. Waits for
-    /// the disk.
-    pub(in crate::log) fn times_of(&self, segment: &Arc<Segment>) -> Option<Vec<TimeEntry>> {
-        let times = segment.times();
-        if !times.is_empty() || segment.size_bytes() == 0 {
-            return Some(times);
-        }
-        let base = segment.base_offset();
-        let (end_offset, end_position) = segment.tail();
-        let _no_swap = self.swapping.read();
-        if segment.is_replaced() {
-            return None;
-        }
-        self.stored_times(base, end_offset, end_position).ok().flatten().or_else(|| {
-            let map = map_segment(&self.log_dir().volume, &self.directory(), base).ok()?;
-            Some(index_of(&map, base, end_position, self.config_ref().index_interval_bytes).1)
-        })
+        let timestamp = self.read_last_timestamp(segment).or_else(|| {
+            // This rebuilds the index.
+            let last = self.last_time_entry(segment, |_| true).ok()?;
+            Some(last.map_or(-1, |entry| entry.timestamp))
+        });
+        timestamp.inspect(|timestamp| segment.set_largest_timestamp(*timestamp)).unwrap_or(Millis::MAX)
     }
 }
 

@@ -10,6 +10,8 @@ use crate::log::background::io_threads::Work;
 use crate::log::error::Unusable;
 use crate::log::partition_log::Log;
 use crate::log::partition_log::failing::Attempt;
+use crate::log::segment::Segment;
+use crate::sys::DataFile;
 use crate::types::{MaybeFuture, Millis, Offset};
 
 /// What a log has not synced yet, and who waits for that.
@@ -29,7 +31,10 @@ pub(in crate::log) struct Syncs {
 /// Callers that wait for the next sync. Bound: appends in flight for this partition.
 #[derive(Debug, Default)]
 struct SyncQueue {
+    /// Whether a sync is queued or running.
     running: bool,
+    /// Whether a caller has asked for a sync since the last one began.
+    is_wanted: bool,
     /// [`crate::types::Clock::elapsed_ms`] when housekeeping first found unsynced bytes.
     unsynced_since_ms: Option<Millis>,
     waiters: Vec<oneshot::Sender<Result<(), Unusable>>>,
@@ -63,29 +68,35 @@ impl Log {
     fn queue_sync(self: &Arc<Self>, waiter: Option<oneshot::Sender<Result<(), Unusable>>>) {
         let mut queue = self.syncs.queue.lock();
         queue.waiters.extend(waiter);
-        if queue.running {
-            // The running sync may not cover the caller's bytes. `serve_syncs` checks for new waiters after it.
-            return;
+        queue.is_wanted = true;
+        if !std::mem::replace(&mut queue.running, true) {
+            drop(queue);
+            Arc::clone(self).wait_for_sync_thread();
         }
-        queue.running = true;
-        drop(queue);
-        let log = Arc::clone(self);
-        self.log_dir().storage.run(Work::Sync, move || log.serve_syncs());
     }
 
-    fn serve_syncs(self: Arc<Self>) {
-        loop {
-            let waiters = std::mem::take(&mut self.syncs.queue.lock().waiters);
-            let result = if self.needs_sync() { self.sync_now() } else { Ok(self.recovery_point()) };
-            for waiter in waiters {
-                // The caller may have stopped waiting.
-                let _ = waiter.send(result.clone().map(drop));
-            }
-            let mut queue = self.syncs.queue.lock();
-            if queue.waiters.is_empty() {
-                queue.running = false;
-                return;
-            }
+    fn wait_for_sync_thread(self: Arc<Self>) {
+        self.log_dir().storage.run(Work::Sync, move || self.serve_sync());
+    }
+
+    /// Makes one sync. For callers that came meanwhile, the log queues again: a busy log must not keep the thread from others.
+    fn serve_sync(self: Arc<Self>) {
+        let mut queue = self.syncs.queue.lock();
+        queue.is_wanted = false;
+        let waiters = std::mem::take(&mut queue.waiters);
+        drop(queue);
+
+        let result = if self.needs_sync() { self.sync_now().map(drop) } else { Ok(()) };
+        for waiter in waiters {
+            // The caller may have stopped waiting.
+            let _ = waiter.send(result.clone());
+        }
+
+        let mut queue = self.syncs.queue.lock();
+        queue.running = queue.is_wanted;
+        if queue.running {
+            drop(queue);
+            self.wait_for_sync_thread();
         }
     }
 
@@ -127,15 +138,18 @@ impl Log {
     }
 
     fn sync_all(&self) -> Result<(), Unusable> {
-        self.sync_files().map_err(|error| self.log_dir().fail("sync", &error))?;
+        self.sync_files()?;
+
         // ORDER: sync file contents before file names (rule S10).
-        self.sync_names()
-            .map_err(|error| self.log_dir().fail_unless_temporary("sync of a directory", error))?;
-        // ORDER: recovery looks for epochs only in batches above the recovery point.
-        self.write_epochs()
+        let has_new_names = self.syncs.directory_dirty.swap(false, Ordering::AcqRel);
+        let synced = self.sync_epochs_and_names(has_new_names);
+        if has_new_names && synced.is_err() {
+            self.note_names_changed();
+        }
+        synced
     }
 
-    fn sync_files(&self) -> std::io::Result<()> {
+    fn sync_files(&self) -> Result<(), Unusable> {
         let segments = self.segments_ref();
         let segments = segments.as_ref().map(|all| all.as_slice()).unwrap_or_default();
         // Unsynced segments still have an open file. A cleaned segment, which is synced, may lie between them.
@@ -143,21 +157,35 @@ impl Log {
             segments.iter().filter_map(|segment| Some((segment, segment.file()?))).collect();
         let last = unsynced.len().saturating_sub(1);
         for (number, (segment, file)) in unsynced.iter().enumerate() {
-            file.sync()?;
+            self.sync_segment(segment, file)?;
             if number < last {
                 segment.close_file();
-                self.log_dir().opened_sealed(segment);
+                self.log_dir().count_maps_of(segment);
             }
         }
         Ok(())
     }
 
-    fn sync_names(&self) -> std::io::Result<()> {
-        if self.syncs.directory_dirty.swap(false, Ordering::AcqRel) {
-            let synced = self.log_dir().volume.sync_directory(&self.directory());
-            synced.inspect_err(|_| self.note_names_changed())?;
+    /// Syncs the records of a segment, and its time index once that is complete.
+    pub(in crate::log) fn sync_segment(&self, segment: &Segment, file: &DataFile) -> Result<(), Unusable> {
+        let log_dir = self.log_dir();
+        file.sync().map_err(|error| log_dir.fail("sync", &error))?;
+        if segment.is_sealed() {
+            self.sync_time_index(segment).map_err(|error| log_dir.fail_unless_temporary("sync", error))?;
         }
-        self.log_dir().sync_root()
+        Ok(())
+    }
+
+    fn sync_epochs_and_names(&self, has_new_names: bool) -> Result<(), Unusable> {
+        let log_dir = self.log_dir();
+        let failed = |error| log_dir.fail_unless_temporary("sync of a directory", error);
+
+        // ORDER: recovery looks for epochs only above the recovery point.
+        let has_synced_names = self.write_epochs()?;
+        if has_new_names && !has_synced_names {
+            log_dir.volume.sync_directory(&self.directory()).map_err(failed)?;
+        }
+        log_dir.sync_root().map_err(failed)
     }
 
     /// Makes the next sync cover the names in the partition's directory.

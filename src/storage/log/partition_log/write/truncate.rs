@@ -22,8 +22,9 @@ use crate::log::partition_log::writer_queue::WriterState;
 use crate::log::producers::transactions::OngoingTransactions;
 use crate::log::removal_reason::RemovalReason;
 use crate::log::segment::Segment;
+use crate::log::segment::list::Rows;
 use crate::log::segment::listing::Listing;
-use crate::log::segment::scan::{ScanOptions, scan};
+use crate::log::segment::scan::{Scan, ScanOptions, resume};
 use crate::sys::DataFile;
 use crate::types::{MaybeFuture, Offset};
 
@@ -69,13 +70,15 @@ impl Log {
         let new_end = cut.end_offset;
         let is_committed = new_end < self.high_watermark().get();
 
-        // ORDER: first the recovery point on the disk moves below the cut; then the cut; then the epochs. Only the cut finds the
-        // end of the last batch before it.
+        // ORDER: first the recovery point on the disk moves below the cut; then the cut; then the epochs. After a gap, only the cut
+        // finds the end of the last batch before it.
         let recovery_point = self.recovery_point().get().min(new_end);
-        let certain = recovery_point.min(cut.target.base_offset());
+        let may_follow_gap = self.may_have_gaps() || cut.position == cut.target.size_bytes();
+        let certain =
+            if may_follow_gap { recovery_point.min(cut.target.base_offset()) } else { recovery_point };
         // ORDER: housekeeping writes the offsets in memory to the disk at any time.
         self.lower_known_end(certain, new_end);
-        self.store_offset(Checkpoint::RecoveryPoint, offset(certain))?;
+        self.limit_checkpoint(Checkpoint::RecoveryPoint, certain)?;
         // New records after the cut are neither cleaned nor committed: after a crash the checkpoints must not cover them.
         self.limit_checkpoints(new_end)?;
 
@@ -93,6 +96,7 @@ impl Log {
         self.set_offsets(start.get(), new_end, recovery_point);
         self.recount();
         self.write_epochs()?;
+        self.report_optional(writer.write_point(self));
         info!(partition = %self.partition(), end = new_end, "log truncated");
         Ok(())
     }
@@ -142,14 +146,16 @@ impl Log {
 
     /// Lowers the log's cleaner and high-watermark checkpoints to at most `end`, on the disk.
     pub(in crate::log) fn limit_checkpoints(&self, end: i64) -> Result<(), Unusable> {
-        for kind in [Checkpoint::Cleaner, Checkpoint::HighWatermark] {
-            self.log_dir().store(kind, |offsets| {
-                if let Some(known) = offsets.get_mut(self.partition()) {
-                    *known = end.min(*known);
-                }
-            })?;
-        }
-        Ok(())
+        self.limit_checkpoint(Checkpoint::Cleaner, end)?;
+        self.limit_checkpoint(Checkpoint::HighWatermark, end)
+    }
+
+    fn limit_checkpoint(&self, kind: Checkpoint, end: i64) -> Result<(), Unusable> {
+        self.log_dir().store(kind, |offsets| {
+            if offsets.get(self.partition()).is_some_and(|known| *known > end) {
+                offsets.insert(self.partition().clone(), end);
+            }
+        })
     }
 
     /// Restarts an empty log at `base`, where a batch begins that contains the log start offset: the leader deleted records up to the
@@ -186,6 +192,9 @@ impl Log {
         permit: &Permit,
         at: i64,
     ) -> Result<(), FileError> {
+        writer.cancel_points();
+        self.clear_list()?;
+
         let old = self.segments();
         // ORDER: readers must not take removed files for damage.
         self.set_segments(Some(Vec::new()));
@@ -229,6 +238,11 @@ impl Log {
         let Some(segments) = self.segments() else { return Ok(cut.end_offset) };
         let TruncationPoint { at, ref target, position, .. } = *cut;
 
+        writer.cancel_points();
+        let (rows, start) = self.cut_list(cut)?;
+        // The snapshots of the later segments show how far the aborted transactions of the target may reach.
+        let listing = Listing::read(&self.log_dir().volume, &self.directory())?.unwrap_or_default();
+
         // ORDER: an extension may be queued for the old segment. It must not change the file of the new one.
         target.end_extensions();
         let old_end = target.size_bytes();
@@ -250,19 +264,31 @@ impl Log {
         let map = file.map(position as usize)?;
         let interval_bytes = self.config_ref().index_interval_bytes;
         let options = ScanOptions { interval_bytes, ..ScanOptions::known(target.base_offset()) };
-        let mut found = scan(&map, options, |_, _| {})?;
+        let mut found = resume(&map, start, options, |_, _| {})?;
         let last = std::mem::replace(&mut found.end.offset, cut.end_offset);
         let file_bytes = u32::try_from(file.size()?).unwrap_or(u32::MAX);
         *writer = writer_after(self, file, found, file_bytes);
 
         let sealed: Vec<_> = segments.iter().take(at).cloned().collect();
-        let listing = Listing::read(&self.log_dir().volume, &self.directory())?.unwrap_or_default();
-        writer.producers = load_producers(self, &listing, &sealed, writer)?;
+        writer.producers = load_producers(self, &listing, &rows, &sealed, writer)?;
 
         let mut all = sealed;
         all.push(Arc::clone(&writer.segment));
         self.set_segments(Some(all));
         Ok(last)
+    }
+
+    /// Removes the rows after the last point before a cut (rule S17). Returns the others, and where the scan up to the cut begins.
+    fn cut_list(&self, cut: &TruncationPoint) -> io::Result<(Rows, Scan)> {
+        let base = cut.target.base_offset();
+        let file = self.log_dir().volume.open_file(&SegmentFile::Log.path(&self.directory(), base))?;
+        let rows = self.read_rows()?;
+        let before = rows.of_segment(base).filter(|row| row.end.position <= cut.position);
+        let start = self.row_to_resume(&file, before)?.map_or_else(|| Scan::of_empty(base), Scan::at);
+
+        let kept =
+            self.retain_rows(|row| (row.end.base_offset, row.end.position) <= (base, start.end.position))?;
+        Ok((kept, start))
     }
 
     /// Replaces the file of a segment by a copy that ends at `position`. Readers keep the old file.

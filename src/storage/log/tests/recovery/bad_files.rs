@@ -59,6 +59,7 @@ fn any_file_except_segments_can_be_damaged_or_missing_without_loss() {
         ".index",
         ".timeindex",
         ".snapshot",
+        "ketcd-segments",
         "leader-epoch-checkpoint",
         "partition.metadata",
         "recovery-point-offset-checkpoint",

@@ -299,6 +299,6 @@ fn index_is_built_from_map_longer_than_file() {
     let file = log.log_dir().volume.open_file(&format!("t-0/{:020}.log", 0)).unwrap();
     // A reader may hold such a map from before the segment was sealed.
     let map = file.map(1 << 20).unwrap();
-    let (entries, times) = index_of(&map, 0, size, 100);
-    assert_eq!((entries.len(), times.len()), (1, 1));
+    let found = index_of(&map, 0, size, 100).unwrap();
+    assert_eq!((found.index.len(), found.times.len()), (1, 1));
 }

@@ -26,6 +26,10 @@ const COPY_BYTES: usize = 1 << 20;
 /// Rewrites the segments that have `holes`, and replaces each hole. The old files are kept with the suffix `.damaged`; the
 /// broker rebuilds the indexes. After a crash each segment is old or new, and the call may be repeated.
 pub fn repair_holes(volume: &Arc<Volume>, partition: &str, holes: &[Hole]) -> io::Result<()> {
+    if !holes.is_empty() {
+        gate::remove_segment_list(volume, partition)?;
+    }
+
     for of_segment in holes.chunk_by(|one, other| one.segment == other.segment) {
         let Some(first) = of_segment.first() else { continue };
         let base = first.segment.get();

@@ -1,0 +1,170 @@
+//! The format of `ketcd-segments`, in which a log writes down what it has (rule S17).
+//!
+//! Each line is a CRC-32C in 8 hex digits, a space, and the JSON that it covers. The first line is the [`Header`], and each other one a
+//! [`Row`]. The list ends before the first bad line, so every beginning of the file is a true list. Readers ignore unknown fields.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::end::SegmentEnd;
+use crate::log::format::index::IndexSums;
+use crate::types::TopicId;
+use crate::types::checksum::crc32c;
+
+const VERSION: u32 = 1;
+
+/// Says whose list this is. One with another header counts as empty.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::log) struct Header {
+    version: u32,
+    topic_id: TopicId,
+    /// The stamp in the run marker of the log directory.
+    stamp: Uuid,
+}
+
+impl Header {
+    pub const fn new(topic_id: TopicId, stamp: Uuid) -> Self {
+        Self { version: VERSION, topic_id, stamp }
+    }
+
+    pub fn encode(self) -> Vec<u8> {
+        Line::Header(self).encode()
+    }
+}
+
+/// Describes a segment up to a position.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::log) struct Row {
+    pub end: SegmentEnd,
+    pub indexes: IndexSums,
+    /// The leader epochs of these batches, and their start offsets. `leader-epoch-checkpoint` has only those of synced batches.
+    pub epochs: Vec<(i32, i64)>,
+    /// How many transactions these batches abort, if that is known.
+    pub aborted: Option<usize>,
+}
+
+impl Row {
+    pub fn encode(&self) -> Vec<u8> {
+        Line::Row(self.clone()).encode()
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Line {
+    Header(Header),
+    Row(Row),
+}
+
+impl Line {
+    fn encode(&self) -> Vec<u8> {
+        let json = serde_json::to_string(self).expect("plain data is JSON");
+        format!("{:08x} {json}\n", crc32c(json.as_bytes())).into_bytes()
+    }
+
+    fn decode(line: &[u8]) -> Option<Self> {
+        let (sum, json) = std::str::from_utf8(line).ok()?.strip_suffix('\n')?.split_once(' ')?;
+        if u32::from_str_radix(sum, 16) != Ok(crc32c(json.as_bytes())) {
+            return None;
+        }
+        serde_json::from_str(json).ok()
+    }
+}
+
+/// The rows of a list.
+#[derive(Debug, Clone, Default)]
+pub(in crate::log) struct Rows {
+    /// By base offset and position. A later line replaces an earlier one.
+    rows: BTreeMap<(i64, u32), Row>,
+    /// The number of rows in the file, including replaced ones.
+    pub lines: usize,
+    /// Whether the file has bytes that do not count.
+    pub has_rest: bool,
+}
+
+impl Rows {
+    pub fn decode(file: &[u8], header: Header) -> Self {
+        let mut list = Self::default();
+        for (number, line) in file.split_inclusive(|byte| *byte == b'\n').enumerate() {
+            match (number, Line::decode(line)) {
+                (0, Some(Line::Header(found))) if found == header => {}
+                (1.., Some(Line::Row(row))) => {
+                    list.rows.insert((row.end.base_offset, row.end.position), row);
+                    list.lines += 1;
+                }
+                _ => return Self { has_rest: true, ..list },
+            }
+        }
+        list
+    }
+
+    pub fn encode(&self, header: Header) -> Vec<u8> {
+        let mut file = header.encode();
+        file.extend(self.rows.values().flat_map(Row::encode));
+        file
+    }
+
+    pub fn len(&self) -> usize {
+        self.rows.len()
+    }
+
+    pub fn at(&self, base_offset: i64, position: u32) -> Option<&Row> {
+        self.rows.get(&(base_offset, position))
+    }
+
+    /// The rows of one segment, the newest first.
+    pub fn of_segment(&self, base_offset: i64) -> impl Iterator<Item = &Row> {
+        self.rows.range((base_offset, 0)..=(base_offset, u32::MAX)).rev().map(|(_, row)| row)
+    }
+
+    /// The row whose batches end at `offset`.
+    pub fn ending_at(&self, offset: i64) -> Option<&Row> {
+        let before = self.rows.range(..(offset, 0)).rev().map(|(_, row)| row);
+        before.take_while(|row| row.end.offset >= offset).find(|row| row.end.offset == offset)
+    }
+
+    pub fn retain(&mut self, keeps: impl Fn(&Row) -> bool) {
+        self.rows.retain(|_, row| keeps(row));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::testing::topic_id;
+
+    fn header(stamp: u128) -> Header {
+        Header::new(topic_id(1), Uuid::from_u128(stamp))
+    }
+
+    fn row(position: u32) -> Row {
+        let end = SegmentEnd { position, offset: position.into(), ..SegmentEnd::of_empty(0) };
+        Row { end, indexes: IndexSums::default(), epochs: vec![(3, 0)], aborted: Some(0) }
+    }
+
+    #[test]
+    fn list_ends_before_its_first_incomplete_or_changed_line() {
+        let file = [header(1).encode(), row(100).encode(), row(200).encode()].concat();
+        assert_eq!(Rows::decode(&file, header(1)).encode(header(1)), file);
+
+        for at in 0..file.len() {
+            let good_rows = file[..at].split(|byte| *byte == b'\n').count().saturating_sub(2);
+            assert_eq!(Rows::decode(&file[..at], header(1)).len(), good_rows, "{at} bytes");
+
+            let mut changed = file.clone();
+            changed[at] ^= 1;
+            let rows = Rows::decode(&changed, header(1));
+            assert_eq!((rows.len(), rows.has_rest), (good_rows, true), "byte {at}");
+        }
+    }
+
+    #[test]
+    fn list_with_another_stamp_or_topic_is_empty() {
+        let file = [header(1).encode(), row(100).encode()].concat();
+        for other in [header(2), Header { topic_id: topic_id(2), ..header(1) }] {
+            assert_eq!(Rows::decode(&file, other).len(), 0);
+        }
+    }
+}
