@@ -13,6 +13,7 @@ pub mod wire;
 
 mod api_versions;
 mod bad_names;
+mod cold_reads;
 mod concurrent_changes;
 mod configs;
 mod configs_take_effect;

@@ -86,6 +86,7 @@ impl IdleBroker {
             near: None,
             permissions: None,
             pace: None,
+            rotation: None,
         };
         let fetches = Fetches::new(self.cx.clone());
         let mut reader = Reader::new(&fetches, &params, Instant::now() + NEVER);

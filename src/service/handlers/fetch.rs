@@ -86,6 +86,7 @@ impl RawApi for FetchRequest {
                 near: image.as_ref().map(|image| (client, image.as_ref())),
                 permissions: permissions.as_ref(),
                 pace: params.follower.is_none().then_some(&context.connection.fetch_pace),
+                rotation: Some(&context.connection.fetch_rotation),
                 ..params
             };
 
@@ -190,6 +191,7 @@ fn fetch_params(context: &RequestContext, request: &FetchRequest, size_bytes: us
         near: None,
         permissions: None,
         pace: None,
+        rotation: None,
     }
 }
 
@@ -297,7 +299,7 @@ impl<'a> ResponseBuilder<'a> {
         partition.aborted_transactions = self.params.read_committed.then(Vec::new);
 
         match &mut data.content {
-            Content::Nothing | Content::LeftOut | Content::Throttled(_) => {}
+            Content::Nothing | Content::LeftOut | Content::Cold | Content::Throttled(_) => {}
             Content::Diverging { epoch, end } => {
                 partition.diverging_epoch = EpochEndOffset { epoch: epoch.get(), end_offset: end.get() };
             }

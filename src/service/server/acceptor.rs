@@ -17,7 +17,7 @@ use super::lifecycle::ServerState;
 use super::listener::ServerError;
 use super::options::{ListenerOptions, ServerOptions};
 use super::runtimes::DataRuntimes;
-use crate::broker::fetch::FetchPace;
+use crate::broker::fetch::{FetchPace, FetchRotation};
 use crate::broker::share::sessions::ShareConnection;
 use crate::handlers::Connection;
 use crate::handlers::dispatch::refused_batches::RefusedBatches;
@@ -130,6 +130,7 @@ impl Acceptor {
             refused_batches: RefusedBatches::default(),
             share_sessions: ShareConnection::default(),
             fetch_pace: FetchPace::new(self.runtimes.are_cores_full()),
+            fetch_rotation: FetchRotation::default(),
             login: identify::before_handshake(&self.listener.identification),
         });
         let Some(runtime) = self.runtimes.least_loaded() else { return };

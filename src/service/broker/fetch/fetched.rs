@@ -38,6 +38,8 @@ pub enum Content {
     Records(Box<Records>),
     /// There are records, but the response has no room for them, or they are still in the bucket.
     LeftOut,
+    /// The records are not in memory, and the response has waited long enough for the disk.
+    Cold,
     /// The leader's throttle leaves out the records for this long.
     Throttled(Duration),
     /// The client's log diverges from this one: its last fetched epoch ends here (KIP-595).
@@ -122,7 +124,7 @@ impl Fetched {
 
     /// Whether readable records are missing in the result.
     pub(super) fn is_left_out(&self) -> bool {
-        matches!(self.content(), Some(Content::LeftOut | Content::Throttled(_)))
+        matches!(self.content(), Some(Content::LeftOut | Content::Cold | Content::Throttled(_)))
     }
 
     pub(super) fn throttled_for(&self) -> Option<Duration> {
@@ -148,7 +150,7 @@ impl Fetched {
             Ok(data) => match &data.content {
                 Content::Nothing | Content::LeftOut | Content::Throttled(_) => false,
                 Content::Records(records) => records.is_cut(),
-                Content::Diverging { .. } | Content::Nearest(_) => true,
+                Content::Cold | Content::Diverging { .. } | Content::Nearest(_) => true,
             },
             Err(error) => !error.can_wait,
         }

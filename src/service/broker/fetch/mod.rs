@@ -1,6 +1,7 @@
 //! One fetch from many partitions: it reads once, and waits for more records if there are too few (Kafka's `ReplicaManager.readFromLog` and
 //! `DelayedFetch`).
 
+pub(super) mod cold;
 mod fetched;
 mod leader_throttle;
 mod pace;
@@ -14,6 +15,7 @@ use std::time::Duration;
 use tokio::sync::futures::Notified;
 use tokio::time::{Instant, Sleep};
 
+pub use self::cold::{DISK_WAIT_MAX, FetchRotation};
 pub use self::fetched::{Content, FetchError, Fetched, PartitionData, Records};
 pub use self::pace::FetchPace;
 use self::read::{Reader, Watching};
@@ -76,6 +78,8 @@ pub struct FetchParams<'a> {
     pub permissions: Option<&'a Permissions>,
     /// That of a consumer's connection.
     pub pace: Option<&'a FetchPace>,
+    /// That of the connection.
+    pub rotation: Option<&'a FetchRotation>,
 }
 
 impl FetchParams<'_> {

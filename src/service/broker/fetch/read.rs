@@ -1,16 +1,18 @@
-//! Reads the partitions of a fetch once, in the order of the request.
+//! Reads the partitions of a fetch once, in the order of the request unless [`super::cold`] gives another.
 //!
 //! A client without a session names all its partitions each time. So what they have in common is looked up once, and a partition without
 //! new records gets only the checks of its role and its offsets. What runs for each partition is `#[inline]`: the release build does not
 //! inline across codegen units, and any change of the crate can move a function to another unit.
 
 use std::ops::Range;
-use std::slice::IterMut;
+use std::pin::pin;
+use std::slice::{self, IterMut};
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::cold::{DiskWait, FetchRotation, rotated_places};
 use super::fetched::{Content, FetchError, Fetched, PartitionData, Records};
 use super::session::FetchPartition;
 use super::{FetchParams, Fetches};
@@ -64,6 +66,11 @@ pub(in crate::broker) struct Reader<'a> {
     partitions: usize,
     /// The size of the records so far.
     total_bytes: usize,
+    committed_wait: DiskWait,
+    /// Producers wait for uncommitted records, so these do not queue behind the partitions that a follower copies.
+    uncommitted_wait: DiskWait,
+    /// Whether a partition was left out as [`Content::Cold`].
+    has_cold: bool,
 }
 
 impl<'a> Reader<'a> {
@@ -81,6 +88,9 @@ impl<'a> Reader<'a> {
             ready_before_min: None,
             partitions: 1,
             total_bytes: 0,
+            committed_wait: DiskWait::default(),
+            uncommitted_wait: DiskWait::default(),
+            has_cold: false,
         }
     }
 
@@ -89,6 +99,43 @@ impl<'a> Reader<'a> {
         let topics = self.fetches.cx.partitions.table();
         self.partitions = fetched.len().max(1);
 
+        if let Some(first) = self.params.rotation.and_then(FetchRotation::take_first) {
+            // This is rare, and its future would enlarge that of each fetch.
+            Box::pin(self.read_rotated(&topics, fetched, &first, watching)).await;
+        } else {
+            self.read_in_order(&topics, fetched, watching).await;
+            self.rotate(fetched.iter());
+        }
+        self.total_bytes
+    }
+
+    async fn read_rotated(
+        &mut self,
+        topics: &TopicTable,
+        fetched: &mut [Fetched],
+        first: &PartitionKey,
+        watching: Watching<'_>,
+    ) {
+        let places = rotated_places(fetched.iter().map(|one| &one.asked.key), first);
+        for place in &places {
+            if let Some(one) = fetched.get_mut(*place) {
+                self.read_in_order(topics, slice::from_mut(one), watching).await;
+            }
+        }
+
+        self.rotate(places.iter().filter_map(|place| fetched.get(*place)));
+    }
+
+    /// Lets the next fetch begin where this one has stopped waiting for the disk, if it has.
+    fn rotate<'f>(&self, in_order_of_reads: impl Iterator<Item = &'f Fetched>) {
+        if self.has_cold
+            && let Some(rotation) = self.params.rotation
+        {
+            rotation.note_left_out(in_order_of_reads);
+        }
+    }
+
+    async fn read_in_order(&mut self, topics: &TopicTable, fetched: &mut [Fetched], watching: Watching<'_>) {
         for partitions in fetched.chunk_by_mut(Fetched::has_topic_of) {
             let Some(first) = partitions.iter().find(|one| one.is_outdated) else { continue };
             if self
@@ -100,7 +147,7 @@ impl<'a> Reader<'a> {
                 continue;
             }
 
-            let topic = topic_in(&topics, &first.asked.key.topic).map(Arc::as_ref);
+            let topic = topic_in(topics, &first.asked.key.topic).map(Arc::as_ref);
             let mut rest = partitions.iter_mut();
             while let Some((one, partition, step)) = self.next_unfinished(topic, &mut rest, watching) {
                 if let Err(error) = self.finish(partition, one, step).await {
@@ -108,7 +155,6 @@ impl<'a> Reader<'a> {
                 }
             }
         }
-        self.total_bytes
     }
 
     /// Reads partitions of one topic until one has a step left that may wait. This loop is not `async`, because most have none.
@@ -321,9 +367,21 @@ impl<'a> Reader<'a> {
             end,
             cursor: resume.map(|resume| resume.cursor),
         };
-        let (read, aborted) = match self.params.follower {
-            Some(_) => (partition.log().read(from, options).await.map_err(PartitionError::from)?, Vec::new()),
-            None => read_with_aborted(partition, from, options, self.params.read_committed).await?,
+
+        let log = partition.log();
+        let wait =
+            if from < log.high_watermark() { &mut self.committed_wait } else { &mut self.uncommitted_wait };
+        if wait.is_over() && log.read_needs_disk(from, &options) {
+            self.has_cold = true;
+            return Ok(Content::Cold);
+        }
+
+        let (read, aborted) = if self.params.follower.is_some() {
+            let read = pin!(log.read(from, options).into_future());
+            (wait.measure(read).await.map_err(PartitionError::from)?, Vec::new())
+        } else {
+            let read = pin!(read_with_aborted(partition, from, options, self.params.read_committed));
+            wait.measure(read).await?
         };
         if read.size_bytes == 0 {
             return Ok(without_records);

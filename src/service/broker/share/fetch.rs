@@ -3,6 +3,7 @@
 //! It checks only the partitions in the session's watch, in their order there. One that had records goes to the end, so none starves; one
 //! that had none leaves the watch until it changes, so idle partitions cost nothing.
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use super::ShareGroups;
@@ -11,6 +12,7 @@ use super::read::AcquireRequest;
 use super::request::{GRACE, Limits, PartitionResponses, RequestTimes, ShareRequest};
 use super::sessions::{CachedPartition, Session};
 use crate::broker::fetch::FetchError;
+use crate::broker::fetch::cold::DiskWait;
 use crate::coordinator::share::partition::Acquisition;
 use crate::protocol::error::ErrorCode;
 use crate::protocol::messages::share_fetch::RECORD_LIMIT;
@@ -42,8 +44,11 @@ impl Fetch<'_> {
             let mut steps = self.share_groups.steps_of(self.session);
             let all_due = self.session.mark_all_if_due(now);
 
-            let is_due = has_passed(self.time.deadline) || self.has_min_bytes(&mut steps).await;
-            let found = if is_due { self.acquire(&mut steps).await } else { Found::default() };
+            let mut disk_wait = DiskWait::default();
+            let is_due =
+                has_passed(self.time.deadline) || self.has_min_bytes(&mut steps, &mut disk_wait).await;
+            let found =
+                if is_due { self.acquire(&mut steps, &mut disk_wait).await } else { Found::default() };
             for (held, source, taking) in found.records {
                 deliver(&held, &source, taking, responses);
             }
@@ -78,7 +83,8 @@ impl Fetch<'_> {
         Ok(Some(source))
     }
 
-    async fn has_min_bytes(&self, steps: &mut PendingWrites<'_>) -> bool {
+    /// It also returns true if the disk takes too long to tell.
+    async fn has_min_bytes(&self, steps: &mut PendingWrites<'_>, disk_wait: &mut DiskWait) -> bool {
         let mut lacking =
             usize::try_from(self.asked.request.min_bytes).unwrap_or(0).min(self.limits.max_bytes);
         if lacking <= 1 {
@@ -89,20 +95,23 @@ impl Fetch<'_> {
             match self.source(&held) {
                 Ok(Some(source)) => {
                     // After an error, the acquisition finds it again.
-                    let available = source.available_bytes(steps, lacking).await.unwrap_or(lacking);
+                    let available = disk_wait
+                        .measure(pin!(source.available_bytes(steps, lacking)))
+                        .await
+                        .unwrap_or(lacking);
                     lacking = lacking.saturating_sub(available);
                 }
                 Err(error) if held.is_new(error.code) => return true,
                 _ => {}
             }
-            if lacking == 0 {
+            if lacking == 0 || disk_wait.is_over() {
                 return true;
             }
         }
         false
     }
 
-    async fn acquire(&self, steps: &mut PendingWrites<'_>) -> Found {
+    async fn acquire(&self, steps: &mut PendingWrites<'_>, disk_wait: &mut DiskWait) -> Found {
         let request = self.asked.request;
         let watch = &self.session.watch;
         let mut found = Found::default();
@@ -113,7 +122,8 @@ impl Fetch<'_> {
 
         for _ in 0..watch.marked() {
             let Some(held) = watch.take_first().and_then(|key| self.session.fetched(&key)) else { continue };
-            let source = match self.acquire_in(&held, steps, &mut taking).await {
+            let acquired = disk_wait.measure(pin!(self.acquire_in(&held, steps, &mut taking))).await;
+            let source = match acquired {
                 Ok(Some(source)) => source,
                 failed => {
                     watch.mark(&held.watch_key());
@@ -134,7 +144,9 @@ impl Fetch<'_> {
                 // Its next record is too large for the rest of the response, or must come alone.
                 watch.mark_first(&held.watch_key());
             }
-            if is_complete {
+
+            // The locks of the acquired records expire while the disk is read. The next fetch begins with the partitions that are left.
+            if is_complete || (disk_wait.is_over() && !found.records.is_empty()) {
                 break;
             }
             taking = next;

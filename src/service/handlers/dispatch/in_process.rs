@@ -12,7 +12,7 @@ use tokio_util::io::StreamReader;
 
 use super::refused_batches::RefusedBatches;
 use crate::broker::Broker;
-use crate::broker::fetch::FetchPace;
+use crate::broker::fetch::{FetchPace, FetchRotation};
 use crate::broker::share::sessions::ShareConnection;
 use crate::client::{BrokerConn, ClientError};
 use crate::handlers::{BrokerService, Connection, Service as _};
@@ -60,6 +60,7 @@ fn connection(broker: &Broker, login: Login, address: IpAddr) -> Connection {
         refused_batches: RefusedBatches::default(),
         share_sessions: ShareConnection::default(),
         fetch_pace: FetchPace::default(),
+        fetch_rotation: FetchRotation::default(),
         login,
     }
 }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::refused_batches::RefusedBatches;
-use crate::broker::fetch::FetchPace;
+use crate::broker::fetch::{FetchPace, FetchRotation};
 use crate::broker::share::sessions::ShareConnection;
 use crate::security::sasl::login::Login;
 use crate::sys::FilesOfSlices;
@@ -26,6 +26,7 @@ pub struct Connection {
     /// Its share sessions end with it.
     pub share_sessions: ShareConnection,
     pub fetch_pace: FetchPace,
+    pub fetch_rotation: FetchRotation,
     /// Who the client is.
     pub login: Login,
 }
