@@ -13,9 +13,10 @@ use ketcd::client::messages::delete_records_request::{DeleteRecordsPartition, De
 use ketcd::client::messages::{DeleteRecordsRequest, DescribeClusterRequest, InitProducerIdRequest};
 use ketcd::client::reports::ProblemKind;
 use ketcd::protocol::records::BatchBuilder;
+use ketcd::protocol::records::batch::BATCH_HEADER_BYTES;
 
 use crate::broker::configs::{TOPIC, alter};
-use crate::broker::fixture::{LONG_MS, OwnBroker, config, is_served, topic, topic_with};
+use crate::broker::fixture::{LONG_MS, OwnBroker, config, groups_are_served, is_served, topic, topic_with};
 use crate::broker::waiting_fetch::WaitingFetch;
 
 #[tokio::test]
@@ -124,7 +125,11 @@ struct HeldLog {
 impl HeldLog {
     fn new(data: &Path, partition: &str) -> Self {
         let segment = data.join(partition).join("00000000000000000000.log");
-        let held = Self { segment, original: data.join("original"), fifo: data.join("fifo") };
+        let held = Self {
+            segment,
+            original: data.join(format!("{partition}.original")),
+            fifo: data.join(format!("{partition}.fifo")),
+        };
         fs::rename(&held.segment, &held.original).unwrap();
         assert!(command("mkfifo").arg(&held.segment).status().unwrap().success());
         held
@@ -168,5 +173,92 @@ async fn log_in_recovery_does_not_delay_other_partitions_of_a_request() {
     assert_eq!(found, [(NOT_LEADER_OR_FOLLOWER, vec![]), (0, vec!["v".to_owned()])]);
     assert_eq!(list_offset(&mut peer, &topic.name, 0, -1).await.0, LEADER_NOT_AVAILABLE);
     drop(held);
+    broker.stop().await;
+}
+
+/// Leaves the offsets topic and `count` logs with two batches behind, as a kill does. Returns the folders of these logs.
+async fn unclean_logs(data: &Path, count: usize) -> Vec<String> {
+    let broker = OwnBroker::start(data, &[]).await;
+    let mut peer = connect(&broker.address).await;
+    let mut folders = Vec::new();
+    for _ in 0..count {
+        let name = topic(&mut peer, "recovers").await.name;
+        for value in ["a", "b"] {
+            produce_values(&mut peer, &name, 0, &[value]).await;
+        }
+        folders.push(format!("{name}-0"));
+    }
+
+    groups_are_served(&broker.address).await;
+    for partition in broker.node().broker().cx.partitions.all() {
+        // A log has no files before its first use.
+        partition.log().settled().await.unwrap();
+    }
+    broker.stop().await;
+
+    fs::remove_file(data.join(".kafka_cleanshutdown")).unwrap();
+    folders
+}
+
+fn count_of(broker: &OwnBroker, kind: ProblemKind) -> u64 {
+    let problems = broker.node().broker().reports.problems();
+    problems.iter().filter(|problem| problem.kind == kind).map(|problem| problem.count).sum()
+}
+
+fn is_registered_as_recovering(broker: &OwnBroker) -> bool {
+    let broker = broker.node().broker();
+    broker.image().recovers_logs(broker.id())
+}
+
+#[tokio::test]
+async fn broker_recovers_internal_topics_first_and_reports_the_logs_that_are_left() {
+    let data = harness::directory();
+    let folders = unclean_logs(data.path(), 12).await;
+    let held: Vec<_> = folders.iter().map(|folder| HeldLog::new(data.path(), folder)).collect();
+    let broker = OwnBroker::start_with(config(data.path(), &["storage.threads=1"])).await;
+    // If the test fails, this is dropped before the broker, which waits for its storage threads.
+    let held = held;
+
+    groups_are_served(&broker.address).await;
+    eventually("only the held logs are left", async || count_of(&broker, ProblemKind::LogsRecovering) == 12)
+        .await;
+    assert!(is_registered_as_recovering(&broker));
+
+    drop(held);
+    eventually("the recovery ends", async || !is_registered_as_recovering(&broker)).await;
+    assert_eq!(count_of(&broker, ProblemKind::LogsRecovering), 0);
+    broker.stop().await;
+}
+
+#[tokio::test]
+async fn logs_that_are_damaged_or_cannot_be_opened_do_not_count_as_recovering() {
+    let data = harness::directory();
+    let folders = unclean_logs(data.path(), 2).await;
+    let [damaged, not_opened] =
+        [0, 1].map(|at| data.path().join(&folders[at]).join("00000000000000000000.log"));
+
+    let mut bytes = fs::read(&damaged).unwrap();
+    bytes[..BATCH_HEADER_BYTES].fill(0xff);
+    // Without the other files of the log, its recovery must read the segment from the beginning.
+    let folder = damaged.parent().unwrap();
+    fs::remove_dir_all(folder).unwrap();
+    fs::create_dir(folder).unwrap();
+    fs::write(&damaged, bytes).unwrap();
+
+    fs::remove_file(&not_opened).unwrap();
+    std::os::unix::fs::symlink(&not_opened, &not_opened).unwrap();
+
+    let broker = OwnBroker::start_with(config(data.path(), &[])).await;
+    eventually("each log has its own problem", async || {
+        let counts =
+            [ProblemKind::DamagedLogs, ProblemKind::LogsNotOpened].map(|kind| count_of(&broker, kind));
+        (counts == [1, 1])
+            .then_some(())
+            .ok_or_else(|| format!("{:?}", broker.node().broker().reports.problems()))
+    })
+    .await;
+
+    eventually("the recovery ends", async || !is_registered_as_recovering(&broker)).await;
+    assert_eq!(count_of(&broker, ProblemKind::LogsRecovering), 0);
     broker.stop().await;
 }

@@ -79,11 +79,12 @@ pub fn plan<'i>(
     tasks
 }
 
-/// Whether the preferred replica does not lead although it is in the ISR, registered, and accepts leaderships.
+/// Whether the preferred replica does not lead although it is in the ISR, registered, accepts leaderships, and has recovered its logs.
 pub fn is_imbalanced(image: &ClusterImage, state: &PartitionImage) -> bool {
     let Some(preferred) = state.replicas.first() else { return false };
     let leads = state.leader.is_some_and(|leader| leader.id == *preferred);
-    let takes = image.brokers.get(preferred).is_some_and(|live| live.accepts_leadership());
+    let takes =
+        image.brokers.get(preferred).is_some_and(|live| live.accepts_leadership() && !live.recovers_logs);
     !leads && takes && state.isr.iter().any(|entry| entry.id == *preferred)
 }
 
@@ -137,6 +138,15 @@ mod tests {
         let selected = image.topics.values().filter(|topic| is_unsettled(topic));
         assert!(balance || planned == plan(image, selected, false), "the selection misses a task");
         planned.iter().map(|task| (task.partition, task.kind)).collect()
+    }
+
+    #[test]
+    fn plan_does_not_prefer_a_broker_that_recovers_logs() {
+        let mut image = image(vec![partition(2)], false);
+        assert_eq!(errands(&image, true), [(0, TaskKind::PreferLeader)]);
+
+        Arc::make_mut(image.brokers.get_mut(&BrokerId(1)).unwrap()).recovers_logs = true;
+        assert_eq!(errands(&image, true), []);
     }
 
     #[test]

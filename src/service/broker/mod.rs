@@ -150,6 +150,7 @@ impl Broker {
         task::spawn_tracked(tasks, election::run(self.elections.clone(), stop.clone()));
         task::spawn_tracked(tasks, election::by_logs::run(self.elections.clone(), stop.clone()));
         task::spawn_tracked(tasks, context::clocks::run(self.cx.clone(), stop.clone()));
+        task::spawn_tracked(tasks, context::recovering_logs::run(self.cx.clone(), stop.clone()));
         task::spawn_tracked(tasks, context::settings_check::run(self.cx.clone(), stop.clone()));
         task::spawn_tracked(tasks, replicas::set_aside::run(self.cx.clone(), stop.clone()));
         task::spawn_tracked(tasks, drain::run(self.elections.clone(), stop.clone()));

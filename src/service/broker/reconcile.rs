@@ -14,6 +14,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::Broker;
+use super::admin::topics::is_internal;
 use super::context::BrokerContext;
 use super::context::partitions::{PartitionId, Topic};
 use super::replicas::removal::{ReplicaRemover, Work, WorkDone};
@@ -146,7 +147,7 @@ impl Reconciler {
         let mut put = Vec::new();
         let not_opened = std::mem::take(&mut self.not_opened);
         let visited = (!defaults_changed && !all_changed).then(|| changed.union(&not_opened));
-        for topic in image.topics_or_all(visited) {
+        for topic in internal_first(image.topics_or_all(visited)) {
             let before = self.seen.topics.get(&topic.id);
             if topic.deleting {
                 removed.push(topic.id);
@@ -328,6 +329,7 @@ impl Reconciler {
         let topic = Arc::new(Topic::new(source.name.clone(), source.id, Arc::clone(&config), partitions));
         topic.set_config(&config);
         self.apply(image, source, &topic, me);
+        self.cx.recovering_logs.add(&topic);
         Some(topic)
     }
 
@@ -353,6 +355,13 @@ impl Reconciler {
             self.broker.replicas.fetchers.follow(partition, &applied.state);
         }
     }
+}
+
+/// Logs are recovered in the order in which they are opened, and the groups and transactions of all topics wait for the internal ones.
+fn internal_first<'i>(topics: impl Iterator<Item = &'i Arc<TopicImage>>) -> Vec<&'i Arc<TopicImage>> {
+    let (mut ordered, others): (Vec<_>, Vec<_>) = topics.partition(|topic| is_internal(topic.name.as_str()));
+    ordered.extend(others);
+    ordered
 }
 
 /// Whether the same brokers have the partitions, so that no log has to be opened or closed.

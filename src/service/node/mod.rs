@@ -90,6 +90,7 @@ impl Node {
             let registration = BrokerImage {
                 directories: log_dirs.directories().iter().filter_map(|directory| directory.id).collect(),
                 incarnation: log_dirs.incarnation_id(),
+                recovers_logs: log_dirs.has_logs_to_recover(),
                 ..options::registration(keys, bound.listeners())
             };
             let mut options = options::metadata(keys, etcd, registration);

@@ -63,6 +63,11 @@ pub fn staying(image: &ClusterImage, state: &PartitionImage) -> impl Iterator<It
     intact.map(|entry| entry.id).filter(|id| image.brokers.get(id).is_some_and(|live| !live.stopping))
 }
 
+/// Those of [`staying`] whose brokers have recovered their logs.
+pub fn serving(image: &ClusterImage, state: &PartitionImage) -> impl Iterator<Item = BrokerId> {
+    staying(image, state).filter(|id| !image.recovers_logs(*id))
+}
+
 /// Whether the partition could take writes with acks=all without one of its replicas.
 pub fn has_replicas_to_spare(state: &PartitionImage, min_insync_replicas: usize) -> bool {
     state.replicas.len() > min_isr_of(min_insync_replicas, state)
@@ -75,9 +80,11 @@ pub fn needs(
     broker: BrokerId,
     min_insync_replicas: usize,
 ) -> bool {
+    let min_isr = min_isr_of(min_insync_replicas, state);
     has_replicas_to_spare(state, min_insync_replicas)
         && staying(image, state).any(|id| id == broker)
-        && staying(image, state).count() == min_isr_of(min_insync_replicas, state)
+        && staying(image, state).count() >= min_isr
+        && serving(image, state).filter(|id| *id != broker).count() < min_isr
 }
 
 /// The ELR that belongs to a new ISR (rule U2): while the ISR is smaller than `min_isr`, its former members and the former ELR.

@@ -115,6 +115,10 @@ enumeration! {
         ///
         /// Repair: [Remove the cause](failures.md#a-log-cannot-be-written) that the message names.
         LogsNotOpened => "logs_not_opened",
+        /// Logs are not served until they are recovered, because the broker was not stopped cleanly.
+        ///
+        /// Repair: [Wait for the recovery](failures.md#a-broker-recovers-its-logs).
+        LogsRecovering => "logs_recovering",
         /// etcd does not respond, or has come back without the cluster's metadata.
         ///
         /// Repair: [Check etcd and the network to it](failures.md#etcd-is-unreachable).

@@ -25,6 +25,11 @@ impl Metadata {
         self.change_registration(|value| value.waits_to_stop = true).await
     }
 
+    /// Writes to this broker's registration that the recovery of its logs has ended.
+    pub async fn set_logs_recovered(&self) -> Result<i64, MetadataError> {
+        self.change_registration(|value| value.recovers_logs = false).await
+    }
+
     /// Writes to this broker's registration which of its log directories accept no records or no new replicas.
     pub async fn set_directories(&self, directories: Directories) -> Result<i64, MetadataError> {
         self.change_registration(|value| {

@@ -307,6 +307,11 @@ impl ClusterImage {
             && self.brokers.values().zip(other.brokers.values()).all(same)
     }
 
+    /// Whether a broker is registered and still recovers logs. It may be in the ISR of a partition that it cannot serve yet.
+    pub fn recovers_logs(&self, id: BrokerId) -> bool {
+        self.brokers.get(&id).is_some_and(|live| live.recovers_logs)
+    }
+
     /// Where a broker runs, or where it ran last.
     pub fn location_of(&self, id: BrokerId) -> Location {
         let last = || self.broker_meta.get(&id).map(|meta| meta.location());

@@ -187,7 +187,8 @@ fn prefer(
 
     change.ok_or_else(|| {
         let id = preferred.map_or(-1, |id| id.get());
-        let message = format!("the preferred replica {id} is offline, out of sync or draining");
+        let message =
+            format!("the preferred replica {id} is offline, out of sync, draining or recovering its logs");
         ApiError::new(ErrorCode::PreferredLeaderNotAvailable, message)
     })
 }

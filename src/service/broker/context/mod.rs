@@ -5,6 +5,7 @@ pub mod health;
 pub(super) mod image_updates;
 pub mod links;
 pub mod partitions;
+pub mod recovering_logs;
 pub(super) mod settings_check;
 
 use std::collections::BTreeMap;
@@ -21,6 +22,7 @@ use self::clocks::OtherClocks;
 use self::health::Health;
 use self::links::Links;
 use self::partitions::Partitions;
+use self::recovering_logs::RecoveringLogs;
 use super::errors::ApiError;
 use crate::config::{BrokerConfig, Config, Dynamic, TopicConfig};
 use crate::coordinator::transaction::STATE_TOPIC;
@@ -39,6 +41,7 @@ pub struct BrokerContext {
     pub metadata: Metadata,
     pub log_dirs: Arc<LogDirs>,
     pub partitions: Partitions,
+    pub recovering_logs: RecoveringLogs,
     pub clock: Clock,
     other_clocks: OtherClocks,
     pub health: Health,
@@ -66,6 +69,7 @@ impl BrokerContext {
             metadata,
             log_dirs,
             partitions: Partitions::default(),
+            recovering_logs: RecoveringLogs::default(),
             clock,
             other_clocks: OtherClocks::default(),
             health: Health::default(),

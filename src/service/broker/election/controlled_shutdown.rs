@@ -120,8 +120,9 @@ fn needed_by(cx: &BrokerContext, image: &ClusterImage) -> Option<StillNeeded> {
     let first = TopicPartition::new(topic.name.clone(), index);
     let partitions = 1 + needing.count();
 
-    let staying: Vec<_> = members::staying(image, state).collect();
-    let missing = state.replicas.iter().filter(|id| !staying.contains(id)).map(ToString::to_string);
+    let serving: Vec<_> = members::serving(image, state).collect();
+    let missing =
+        state.replicas.iter().filter(|id| **id != cx.id() && !serving.contains(id)).map(ToString::to_string);
     let cause = format!(
         "{} would have fewer than min.insync.replicas in sync without it. That partition waits for broker {}",
         count_with_first(partitions, "partition", first),

@@ -252,7 +252,7 @@ fn hand_over_to_eligible(
         return None;
     }
 
-    state.elr.iter().find_map(|entry| {
+    state.elr.iter().filter(|entry| !at.image.recovers_logs(entry.id)).find_map(|entry| {
         election::hand_over_when_cut_off(
             at,
             me,

@@ -74,6 +74,8 @@ fn report_directories(scrape: &mut Scrape<'_>, broker: &Broker) {
         gauge ketcd_log_strays_bytes = strays.iter().map(|stray| stray.size_bytes).sum::<u64>();
         /// Partitions with damaged records here, which are not served
         gauge ketcd_log_damaged_partitions = broker.cx.log_dirs.damaged().len();
+        /// Logs that are left to recover after an unclean stop (kafka.log:type=LogManager,name=remainingLogsToRecover)
+        gauge ketcd_log_remaining_logs_to_recover = broker.cx.recovering_logs.remaining().len();
         /// Free bytes on the disk of a log directory
         gauge ketcd_log_directory_free_bytes each free;
     }

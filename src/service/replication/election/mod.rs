@@ -212,7 +212,9 @@ fn candidacy(
     let ready = |entry: &ReplicaEntry| is_available(entry) && accepts_leadership(image, entry.id);
     let is_mine = |entry: &ReplicaEntry| entry.id == me.id && is_available(entry);
     let members = || state.isr.iter().chain(&state.elr);
-    if !accepts_leadership(image, me.id) && members().any(|entry| entry.id != me.id && ready(entry)) {
+    let leads_instead =
+        |entry: &ReplicaEntry| entry.id != me.id && ready(entry) && !image.recovers_logs(entry.id);
+    if !accepts_leadership(image, me.id) && members().any(leads_instead) {
         return None;
     }
 
@@ -252,9 +254,11 @@ fn candidacy(
 }
 
 /// The replica that can take over the leadership from `from` now: in the ISR, registered, accepting leaderships; the first one in
-/// assignment order.
+/// assignment order. A broker that recovers logs comes last.
 pub fn successor(image: &ClusterImage, state: &PartitionImage, from: BrokerId) -> Option<BrokerId> {
-    state.replicas.iter().copied().find(|id| *id != from && may_take_over(image, state, *id))
+    let candidates =
+        state.replicas.iter().copied().filter(|id| *id != from && may_take_over(image, state, *id));
+    candidates.min_by_key(|id| image.recovers_logs(*id))
 }
 
 /// Rule U4: only a member of the ISR may take over a leadership.
@@ -281,11 +285,13 @@ pub struct LeaderTransfer<'a> {
 }
 
 /// Computes the change that transfers a leadership; `None` if [`LeaderTransfer::to`] cannot take over in `image`, or leads already.
+/// Only a leader that shuts down hands over to a broker that recovers logs: any other can serve until that has ended.
 pub fn hand_over(at: PartitionRef<'_>, hand_over: LeaderTransfer<'_>) -> Option<PartitionChange> {
     let (_, state) = at.found()?;
     let to = hand_over.to;
     let leads_already = state.leader.is_some_and(|leader| leader.id == to && at.image.is_registered(leader));
-    if leads_already || !may_take_over(at.image, state, to) {
+    let can_wait = at.image.recovers_logs(to) && hand_over.leaving.is_none();
+    if leads_already || can_wait || !may_take_over(at.image, state, to) {
         return None;
     }
     transfer(at, hand_over)

@@ -1,4 +1,4 @@
-use super::super::tests::world::{World, entry, guarded, id, ids};
+use super::super::tests::world::{World, entry, guarded, id, ids, topic};
 use super::*;
 use crate::metadata::PartitionOutcome;
 use crate::metadata::image::PartitionImage;
@@ -396,4 +396,47 @@ fn last_known_leader_tries_before_other_candidates_of_an_unclean_election() {
     assert_eq!(rank(first), Some((ElectionReason::LastKnownLeader, 0)));
     assert_eq!(rank(world.me(2)), Some((ElectionReason::Unclean, 1)));
     assert_eq!(rank(world.me(3)), Some((ElectionReason::Unclean, 2)));
+}
+
+#[test]
+fn broker_that_recovers_logs_is_the_last_successor() {
+    let mut world = World::new(&[1, 2, 3]);
+    world.recovers(2);
+    assert_eq!(successor(&world.image, world.state(), id(1)), Some(id(3)));
+
+    world.leaves(3);
+    assert_eq!(successor(&world.image, world.state(), id(1)), Some(id(2)));
+}
+
+#[test]
+fn only_a_leader_that_stops_hands_over_to_a_broker_that_recovers_logs() {
+    let mut world = World::new(&[1, 2]);
+    world.recovers(2);
+
+    let hands_over = |leaving| {
+        let sender = Precondition::BrokerEpochCurrent(world.me(1));
+        let transfer = LeaderTransfer { to: id(2), sender, leaving, min_insync_replicas: 1, why: "test" };
+        hand_over(world.image.at(topic(), 0), transfer).is_some()
+    };
+    assert!(!hands_over(None));
+    assert!(hands_over(Some(id(1))));
+}
+
+#[test]
+fn election_without_a_leader_does_not_wait_for_the_end_of_a_recovery() {
+    let mut world = without_leader(|_| ());
+    world.recovers(2);
+    world.flags(3, true, false);
+
+    assert!(world.ballot(2, 1).is_some(), "this log may be recovered already");
+    assert!(world.ballot(3, 1).is_some(), "otherwise only the draining broker can lead");
+}
+
+#[test]
+fn broker_that_waits_to_stop_does_not_count_on_one_that_recovers_logs() {
+    let mut world = World::new(&[1, 2, 3]);
+    world.recovers(2);
+
+    let is_needed = |broker| members::needs(&world.image, world.state(), id(broker), 2);
+    assert_eq!([1, 2, 3].map(is_needed), [true, false, true]);
 }

@@ -119,7 +119,7 @@ impl Leader {
         let place = replicas.iter().position(|id| *id == self.me.id)?;
         let mut others = replicas.iter().copied().cycle().skip(place + 1).take(replicas.len() - 1);
 
-        let mut in_sync = others.clone().filter(|id| election::may_take_over(image, &self.committed, *id));
+        let in_sync = others.clone().filter(|id| election::may_take_over(image, &self.committed, *id));
         if history.has_unreplicated_writes {
             let candidates =
                 in_sync.filter(|id| !self.lacks_backlog(*id, now) || mutated(Mutation::L15LosesBacklog));
@@ -129,7 +129,7 @@ impl Leader {
 
         let is_eligible =
             |id: &BrokerId| self.eligible.contains(id) && election::accepts_leadership(image, *id);
-        in_sync.next().or_else(|| others.find(is_eligible))
+        in_sync.min_by_key(|id| image.recovers_logs(*id)).or_else(|| others.find(is_eligible))
     }
 
     /// Whether a member of the ISR lacks more than what this leader took while it was finding the link broken.

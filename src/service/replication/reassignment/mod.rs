@@ -42,7 +42,7 @@ pub enum ReassignmentError {
         required: usize,
     },
     /// The leader would be removed, and no remaining replica can take over now.
-    #[error("no remaining replica is in sync and online to become the leader")]
+    #[error("no remaining replica is in sync, online and recovered to become the leader")]
     NoLeader,
 }
 
@@ -105,7 +105,8 @@ impl<'i> Draft<'i> {
         }
 
         if self.state.leader.is_some_and(|leader| !stays(&leader.id)) {
-            let to = replicas.iter().find(|id| election::may_take_over(image, &self.state, **id));
+            let mut recovered = replicas.iter().filter(|id| !image.recovers_logs(**id));
+            let to = recovered.find(|id| election::may_take_over(image, &self.state, **id));
             let live = to.and_then(|id| image.brokers.get(id)).ok_or(ReassignmentError::NoLeader)?;
             let (leader, unchanged) = members::registered(live);
             self.preconditions.push(unchanged);

@@ -390,3 +390,17 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn reassignment_gives_no_leadership_to_a_broker_that_recovers_logs() {
+    let mut moving = partition(&[2, 3, 1], &[1, 2, 3]);
+    moving.removing = ids(&[1]);
+    let mut start = image(moving, &[1, 2, 3]);
+
+    Arc::make_mut(start.brokers.get_mut(&BrokerId(2)).unwrap()).recovers_logs = true;
+    let change = complete(start.at(topic_id(), 0), 2, CONTROLS).unwrap().unwrap();
+    assert_eq!(change.value.value.leader, Some(entry(3)));
+
+    Arc::make_mut(start.brokers.get_mut(&BrokerId(3)).unwrap()).recovers_logs = true;
+    assert_eq!(complete(start.at(topic_id(), 0), 2, CONTROLS), Err(ReassignmentError::NoLeader));
+}

@@ -105,6 +105,12 @@ impl World {
         broker.mod_revision = self.revision;
     }
 
+    /// A broker registers again after a kill, and has not recovered its logs yet.
+    pub fn recovers(&mut self, raw: i32) {
+        self.restarts(raw, true);
+        Arc::make_mut(self.image.brokers.get_mut(&BrokerId(raw)).unwrap()).recovers_logs = true;
+    }
+
     /// The broker and its current broker epoch.
     pub fn me(&self, raw: i32) -> ReplicaEntry {
         ReplicaEntry { id: BrokerId(raw), epoch: self.image.brokers[&BrokerId(raw)].epoch }

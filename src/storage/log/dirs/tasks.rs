@@ -93,6 +93,11 @@ impl LogDirs {
         damaged
     }
 
+    /// Whether a log that is not open yet was not closed cleanly. Reads no file.
+    pub fn has_logs_to_recover(&self) -> bool {
+        self.shared.found.lock().values().any(|found| found.end.is_none())
+    }
+
     /// Changes `producer.id.expiration.ms`. The next check applies it.
     pub fn set_producer_id_expiration(&self, expiration_ms: Millis) {
         self.shared.options.producer_id_expiration_ms.store(expiration_ms, Ordering::Relaxed);
@@ -100,6 +105,11 @@ impl LogDirs {
 }
 
 impl Log {
+    /// Whether its recovery is queued or runs. A recovery that has failed or found damage has ended.
+    pub fn is_recovering(&self) -> bool {
+        !self.is_recovered() && self.is_busy() && !self.has_failed() && self.log_dir().check().is_ok()
+    }
+
     /// Whether [`Log::read`] would wait for a storage thread. It queues nothing.
     pub fn read_needs_disk(&self, from: Offset, options: &ReadOptions) -> bool {
         (self.log_start_offset()..options.end).contains(&from)

@@ -158,6 +158,9 @@ pub struct BrokerImage {
     /// The broker was asked to stop, and serves until others can go on without it. Earlier versions of ketcd do not write this field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub waits_to_stop: bool,
+    /// It recovers logs after an unclean stop, so hand-overs to it wait if they can. Earlier versions of ketcd ignore this field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub recovers_logs: bool,
     /// It follows [`super::Key::stays_when_empty`]. Earlier versions of ketcd delete such keys.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_empty_keys: bool,

@@ -52,6 +52,7 @@ fn values_survive_encoding() {
         draining: true,
         stopping: true,
         waits_to_stop: true,
+        recovers_logs: true,
         keeps_empty_keys: false,
         ..BrokerImage::default()
     });

@@ -1,4 +1,4 @@
-//! Problems of the records in logs: corrupt, lost, not compacted, or without a topic.
+//! Problems of the records in logs: not recovered, corrupt, lost, not compacted, or without a topic.
 
 use std::sync::Arc;
 
@@ -18,6 +18,7 @@ impl Reports {
         if !self.cx.log_dirs.is_any_slow() {
             problems.extend(stray_logs(&self.strays.strays()));
         }
+        problems.extend(self.recovering());
         problems.extend(damaged_records(&self.cx.log_dirs.damaged()));
         problems.extend(self.damaged_last_replicas());
         problems.extend(self.not_compacted());
@@ -42,6 +43,19 @@ impl Reports {
             repair: "`ketcd topic strays` lists them, and shows how to adopt or delete them",
         }
         .of(ProblemKind::RecordsSetAside, strays.len());
+        Some(problem)
+    }
+
+    fn recovering(&self) -> Option<Problem> {
+        let remaining = self.cx.recovering_logs.remaining();
+        let logs = count_with_first(remaining.len(), "log", remaining.first()?.partition());
+
+        let problem = Message {
+            fact: &format!("it was not stopped cleanly, and has {logs} left to recover"),
+            consequence: "such a replica neither serves clients nor follows its leader, and leaderships return only after the last one",
+            repair: "wait, and do not restart this broker or stop another. If the number does not fall, check the disk",
+        }
+        .of(ProblemKind::LogsRecovering, remaining.len());
         Some(problem)
     }
 
