@@ -108,9 +108,10 @@ async fn fetch_responds_after_one_slow_read_with_all_records_that_are_in_memory(
     let data = harness::directory();
     let cold = ColdTopic::start(data.path(), 4).await;
     let mut peer = connect(&cold.broker.address).await;
-    assert_eq!(served(&peer.call_at(&cold.request(&[3]), 12).await.unwrap()), [3]);
+    let recent = produce_values(&mut peer, &cold.name, 3, &["recent"]).await;
 
-    let request = cold.request(&[0, 1, 2, 3]).with_min_bytes(1 << 20).with_max_wait_ms(LONG_MS);
+    let mut request = cold.request(&[0, 1, 2]).with_min_bytes(1 << 20).with_max_wait_ms(LONG_MS);
+    request.topics[0].partitions.push(fetch_partition(3, recent));
     assert_eq!(served(&cold.slow_fetch(&mut peer, &request).await), [0, 3]);
     cold.broker.stop().await;
 }
