@@ -109,10 +109,11 @@
 //!   until it may have lost data (KIP-966).
 //! - **U3** While the ISR is large enough, every replica that could be elected is in the leader's maximal ISR.
 //! - **U4** The preferred leader is elected only if it is in the ISR. A reassignment adds replicas, waits until they are in sync, then
-//!   removes.
+//!   removes. A hand-over that can wait does not go to a broker that recovers logs; a ballot waits only for its own log.
 //! - **U5** A broker that shuts down transfers its leaderships and leaves the ISRs first, except those of many idle partitions. No leader adds it again (KIP-841).
 //! - **U6** Before that, it waits for a limited time while a partition has enough in-sync replicas only with it. Its announcement compares the
 //!   registrations of all others, so that two brokers do not count on each other. If all were asked to stop and none comes back, the wait ends early.
+//!   Brokers that recover logs do not count.
 //!
 //! - **C1** Consumers read committed records only: below the HW.
 //! - **C2** The latest offset is not known until the HW has reached the start of the leader's epoch: it must not go back (KIP-207).

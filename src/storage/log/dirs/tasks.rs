@@ -8,9 +8,8 @@ use super::LogDirs;
 use crate::config::CleanerConfig;
 use crate::log::moves::{FutureLog, MoveError};
 use crate::log::partition_log::recovery::verify::DamagedLog;
-use crate::log::segment::BlockingIo;
-use crate::log::{Cleaned, Log, ReadOptions, SettingsChecks};
-use crate::types::{MaybeFuture, Millis, Offset, TopicPartition};
+use crate::log::{Cleaned, SettingsChecks};
+use crate::types::{MaybeFuture, Millis, TopicPartition};
 
 impl LogDirs {
     pub fn settings_checks(&self) -> Option<&SettingsChecks> {
@@ -101,33 +100,5 @@ impl LogDirs {
     /// Changes `producer.id.expiration.ms`. The next check applies it.
     pub fn set_producer_id_expiration(&self, expiration_ms: Millis) {
         self.shared.options.producer_id_expiration_ms.store(expiration_ms, Ordering::Relaxed);
-    }
-}
-
-impl Log {
-    /// Whether its recovery is queued or runs. A recovery that has failed or found damage has ended.
-    pub fn is_recovering(&self) -> bool {
-        !self.is_recovered() && self.is_busy() && !self.has_failed() && self.log_dir().check().is_ok()
-    }
-
-    /// Whether [`Log::read`] would wait for a storage thread. It queues nothing.
-    pub fn read_needs_disk(&self, from: Offset, options: &ReadOptions) -> bool {
-        (self.log_start_offset()..options.end).contains(&from)
-            && !matches!(self.probe_read(from.get(), options.max_bytes), Ok(()) | Err(BlockingIo::Failed(_)))
-    }
-
-    fn probe_read(&self, from: i64, max_bytes: usize) -> Result<(), BlockingIo> {
-        let segments = self.segments().ok_or(BlockingIo::Open)?;
-        let after = segments.partition_point(|segment| segment.base_offset() <= from);
-        let Some(segment) = segments.get(after.saturating_sub(1)) else { return Ok(()) };
-
-        let config = self.config();
-        let size = segment.size_bytes();
-        let map = segment.map(size, config.segment_bytes)?;
-        let start = segment.position_with(&map, from, config.cleanup_compact)?;
-        let end = start.saturating_add(u32::try_from(max_bytes).unwrap_or(u32::MAX)).min(size);
-
-        segment.probe(&map, start..end)?;
-        segment.unchecked(start..end).map_or(Ok(()), |range| Err(BlockingIo::Check(segment.clone(), range)))
     }
 }

@@ -205,6 +205,11 @@ impl Log {
         self.recovered.load(Ordering::Acquire)
     }
 
+    /// Whether its recovery is queued or runs. A recovery that has failed or found damage has ended.
+    pub fn is_recovering(&self) -> bool {
+        !self.is_recovered() && self.is_busy() && !self.has_failed() && self.log_dir().check().is_ok()
+    }
+
     /// Waits until the log's offsets are known, recovering it after an unclean shutdown. After a clean start
     /// it is ready immediately, without file access.
     pub fn ready(self: &Arc<Self>) -> MaybeFuture<Result<(), Unusable>> {

@@ -117,6 +117,11 @@ impl Log {
         }
     }
 
+    /// Whether [`Log::read`] would wait for a storage thread. It queues nothing.
+    pub fn read_needs_disk(&self, from: Offset, options: &ReadOptions) -> bool {
+        !matches!(self.read_now(from.get(), options), Ok(_) | Err(BlockingIo::Failed(_)))
+    }
+
     /// Whether a read from `from` to `end` would succeed without records, if the log's directory is online. This costs much less than that
     /// read, and does not count as a use of the log.
     #[inline]
