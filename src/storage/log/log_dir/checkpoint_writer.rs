@@ -1,5 +1,6 @@
 //! Changes the offset checkpoints of an open log directory. Readers of the offsets never wait for a write.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,8 +23,8 @@ const PAUSES_MAX: usize = 20;
 pub(super) struct CheckpointWriter {
     /// Held while a checkpoint is changed and written.
     writing: Mutex<()>,
-    /// It has no more entries than the requests in flight have partitions.
-    log_starts: Mutex<Vec<PendingChange>>,
+    /// The changes that share the next write: one for each waiting thread, and for each partition of a request in flight.
+    pending: Mutex<BTreeMap<Checkpoint, Vec<PendingChange>>>,
 }
 
 struct PendingChange {
@@ -38,17 +39,24 @@ impl std::fmt::Debug for CheckpointWriter {
 }
 
 impl CheckpointWriter {
-    fn gather_log_starts(&self) -> Vec<PendingChange> {
-        let mut pending = self.log_starts.lock();
+    /// Returns whether the change is the first for the next write.
+    fn add(&self, kind: Checkpoint, change: PendingChange) -> bool {
+        let mut pending = self.pending.lock();
+        let changes = pending.entry(kind).or_default();
+        changes.push(change);
+        changes.len() == 1
+    }
+
+    fn wait_for_pause(&self, kind: Checkpoint) {
+        let mut pending = self.pending.lock();
         for _ in 0..PAUSES_MAX {
-            let count = pending.len();
+            let count = pending.get(&kind).map(Vec::len);
             // Nothing notifies it: it releases the lock for the pause.
             Condvar::new().wait_for(&mut pending, PAUSE);
-            if pending.len() == count {
-                break;
+            if pending.get(&kind).map(Vec::len) == count {
+                return;
             }
         }
-        std::mem::take(&mut pending)
     }
 }
 
@@ -64,35 +72,61 @@ impl LogDir {
 
     /// Changes a checkpoint and writes it to the disk.
     pub fn store(&self, kind: Checkpoint, change: impl FnOnce(&mut Offsets)) -> Result<(), Unusable> {
-        self.write_checkpoints(|checkpoints| checkpoints.change(kind, &self.volume, change))
-            .map_err(|error| self.write_error("offset checkpoint", error))
+        self.write_checkpoints(|checkpoints| self.change_in(checkpoints, kind, change))
     }
 
-    /// As [`LogDir::store`] for the log start offsets, but callers share one write, and wait without a thread.
-    pub fn store_log_start(
+    /// As [`LogDir::store`], but threads that wait at the same time share one write.
+    pub fn store_together(
+        &self,
+        kind: Checkpoint,
+        change: impl Fn(&mut Offsets) + Send + 'static,
+    ) -> Result<(), Unusable> {
+        let (stored, mut result) = oneshot::channel();
+        self.checkpoint_writer.add(kind, PendingChange { change: Box::new(change), stored });
+        self.store_pending(kind);
+        result.try_recv().unwrap_or(Err(Unusable::Closed))
+    }
+
+    /// As [`LogDir::store_together`], for callers that wait without a thread.
+    pub fn store_soon(
         self: &Arc<Self>,
+        kind: Checkpoint,
         change: impl Fn(&mut Offsets) + Send + 'static,
     ) -> MaybeFuture<Result<(), Unusable>> {
         let (stored, result) = MaybeFuture::promise(|| Err(Unusable::Closed));
-        let mut pending = self.checkpoint_writer.log_starts.lock();
-        pending.push(PendingChange { change: Box::new(change), stored });
-
-        if pending.len() == 1 {
+        if self.checkpoint_writer.add(kind, PendingChange { change: Box::new(change), stored }) {
             let log_dir = Arc::clone(self);
-            self.storage.run(Work::Checkpoint, move || log_dir.store_pending_log_starts());
+            self.storage.run(Work::Checkpoint, move || {
+                log_dir.checkpoint_writer.wait_for_pause(kind);
+                log_dir.store_pending(kind);
+            });
         }
         result
     }
 
-    fn store_pending_log_starts(&self) {
-        let pending = self.checkpoint_writer.gather_log_starts();
-        let change_all = |offsets: &mut Offsets| pending.iter().for_each(|one| (one.change)(offsets));
-        let result = self.check().and_then(|()| self.store(Checkpoint::LogStart, change_all));
+    /// Afterwards, each change that was pending before the call has its result.
+    fn store_pending(&self, kind: Checkpoint) {
+        self.write_checkpoints(|checkpoints| {
+            let pending = self.checkpoint_writer.pending.lock().remove(&kind).unwrap_or_default();
+            let change_all = |offsets: &mut Offsets| pending.iter().for_each(|one| (one.change)(offsets));
+            let result = self.check().and_then(|()| self.change_in(checkpoints, kind, change_all));
 
-        for one in pending {
-            // The caller may have stopped waiting.
-            let _ = one.stored.send(result.clone());
-        }
+            for one in pending {
+                // The caller may have stopped waiting.
+                let _ = one.stored.send(result.clone());
+            }
+        });
+    }
+
+    fn change_in(
+        &self,
+        checkpoints: &mut OffsetCheckpoints,
+        kind: Checkpoint,
+        change: impl FnOnce(&mut Offsets),
+    ) -> Result<(), Unusable> {
+        checkpoints
+            .change(kind, &self.volume, change)
+            .map_err(|error| self.write_error("offset checkpoint", error))
     }
 
     /// Removes partitions from all checkpoints. Writes each checkpoint that contains one of them once.

@@ -200,7 +200,11 @@ impl Copy {
             return Ok(());
         };
         let path = kind.path(&self.directory, at);
-        let written = self.to.volume.write_rebuildable(&path, &bytes);
+        let written = match kind {
+            // After a power failure, a short one of these would be believed.
+            SegmentFile::TxnIndex | SegmentFile::TimeIndex => self.to.volume.write_atomically(&path, &bytes),
+            _ => self.to.volume.write_rebuildable(&path, &bytes),
+        };
         written.map_err(|error| self.to.write_error("copy of a log", error))?;
         Ok(())
     }

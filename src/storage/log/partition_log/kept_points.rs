@@ -71,7 +71,11 @@ impl KeptPoints {
         let due = self.waiting.take_if(|waiting| now >= waiting.since + SYNC_AFTER)?;
         let [_, last] = self.synced;
         self.synced = [last, Some(due.offset)];
-        self.offsets.last().copied()
+
+        // Linux may not have written the files of the newest point yet, so it counts only after its own wait.
+        let newest = *self.offsets.last()?;
+        self.waiting = (newest > due.offset).then_some(Waiting { offset: newest, since: now });
+        Some(newest)
     }
 }
 
@@ -95,6 +99,20 @@ mod tests {
             assert!(second <= 60 || points.offsets.range(end - 12_200..=end - 6_000).next().is_some());
         }
         assert_eq!(syncs, 9);
+    }
+
+    #[test]
+    fn last_point_of_a_burst_stays_until_a_later_one_is_synced() {
+        let mut points = KeptPoints::default();
+        (1..=100).for_each(|end| points.add(end, Duration::ZERO));
+        assert_eq!(
+            [1, 2, 3].map(|times| points.take_due_sync(SYNC_AFTER * times)),
+            [Some(100), Some(100), None]
+        );
+
+        points.add(101, SYNC_AFTER * 4);
+        points.take_outdated(0, 101);
+        assert!(points.contains(100));
     }
 
     #[test]

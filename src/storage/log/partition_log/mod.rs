@@ -304,8 +304,9 @@ impl Log {
 
     /// Writes an offset of this log to a checkpoint of its log directory.
     pub(super) fn store_offset(&self, kind: Checkpoint, at: Offset) -> Result<(), Unusable> {
-        self.log_dir().store(kind, |offsets| {
-            offsets.insert(self.partition.clone(), at.get());
+        let partition = self.partition.clone();
+        self.log_dir().store_together(kind, move |offsets| {
+            offsets.insert(partition.clone(), at.get());
         })
     }
 

@@ -69,13 +69,8 @@ impl Indexes {
     /// Ends all use of the files, which another segment may then shorten (rule S2).
     pub fn give_up_files(&self) {
         *self.has_left.lock() = true;
-        self.unmap();
-    }
-
-    pub fn unmap(&self) {
-        // The maps are dropped after the locks, for which an append may wait.
-        let _offsets = self.offsets.write().map.take();
-        let _times = self.times.write().map.take();
+        unmap(&self.offsets);
+        unmap(&self.times);
     }
 
     /// Frees the entries that are also in the files.
@@ -83,6 +78,12 @@ impl Indexes {
         self.offsets.write().keep_stored(0);
         self.times.write().keep_stored(0);
     }
+}
+
+/// Drops the map of an index after its lock, for which an append may wait.
+pub(super) fn unmap<E>(index: &RwLock<Index<E>>) {
+    let map = index.write().map.take();
+    drop(map);
 }
 
 /// A search needs the entry at this position of the file, which is not mapped or not in memory.

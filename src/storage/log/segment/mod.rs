@@ -287,6 +287,7 @@ impl Segment {
         }
 
         self.unmap();
+        index::unmap(&self.indexes.offsets);
         // A segment without an open file has written all its other files.
         if self.file.lock().is_none() {
             self.indexes.free_stored();
@@ -296,6 +297,7 @@ impl Segment {
     }
 
     /// Drops the maps; the next read makes new ones. Only this frees their page tables on every kernel. Slices that readers hold stay valid.
+    /// The small map of the offset index stays, because a fetch would have to wait for a storage thread to get it back.
     pub fn unmap(&self) {
         // A store is expensive, because it visits every thread.
         if let Some(map) = self.map.load_full() {
@@ -303,7 +305,7 @@ impl Segment {
             // A stalled connection may keep the map for long.
             map.unmap_pages();
         }
-        self.indexes.unmap();
+        index::unmap(&self.indexes.times);
     }
 
     /// The map, at least `length` bytes long.

@@ -77,7 +77,7 @@ fn end_without_row(log: &Log, active: &Segment, map: &Map) -> io::Result<Scan> {
         info!(partition = %log.partition(), segment = base, "the index of a segment is rebuilt");
     }
 
-    if found.end.position != active.size_bytes() {
+    if (found.end.offset, found.end.position) != active.tail() {
         // A batch is damaged, which its readers will find.
         found.end.position = active.size_bytes();
         found.end.last_batch = None;

@@ -53,12 +53,12 @@ impl<'a> Replay<'a> {
     ) -> io::Result<Vec<AbortedTransaction>> {
         let mut aborted = Vec::new();
         if segment.base_offset() < from {
-            // The file was written for the newest snapshot, whose records may be gone.
-            let end = segment.end_offset().max(listing.snapshots.last().copied().unwrap_or_default());
-            aborted = read_aborted(log, segment, end)?;
+            // The file was written for the newest point, whose records may be gone. Without a count, a higher offset is damage.
+            let listed = self.rows.ending_at(from).and_then(|row| row.aborted);
+            let newest = segment.end_offset().max(listing.snapshots.last().copied().unwrap_or_default());
+            aborted = read_aborted(log, segment, if listed.is_some() { i64::MAX } else { newest })?;
             aborted.retain(|transaction| transaction.last_offset < from);
 
-            let listed = self.rows.ending_at(from).and_then(|row| row.aborted);
             if listed.is_some_and(|listed| listed != aborted.len()) {
                 return Err(io::Error::new(ErrorKind::InvalidData, "a .txnindex is missing or incomplete"));
             }
@@ -206,6 +206,11 @@ fn rebuild_aborted(log: &Log, segment: &Segment, error: io::Error) -> io::Result
 
     let aborted = Replay::new(log, &Rows::default(), producers).read(log, segment, segment.base_offset())?;
     segment.set_aborted(Some(aborted));
+
+    // Otherwise each opening of the segment would repeat the scan.
+    if let Some(_files) = segment.indexes.lock_files() {
+        log.report_optional(log.store_aborted(segment, i64::MAX));
+    }
     Ok(())
 }
 

@@ -13,6 +13,7 @@ use crate::log::format::file_names::SegmentFile;
 use crate::log::log_dir::gate;
 use crate::log::partition_log::Log;
 use crate::log::partition_log::writer::Writer;
+use crate::log::partition_log::writer_queue::WriterState;
 use crate::log::producers::{snapshot, transactions};
 use crate::log::segment::Segment;
 use crate::log::segment::index::FilesGuard;
@@ -20,6 +21,8 @@ use crate::log::segment::list::Row;
 
 /// Between two points, a log gets at least this many times the bytes of its snapshot.
 const RECORDS_PER_SNAPSHOT: usize = 16;
+/// The snapshot of more producers takes too long for a thread that serves connections.
+const QUICK_SNAPSHOT_PRODUCERS: usize = 1000;
 
 /// The state of a log at its end.
 struct Point {
@@ -38,7 +41,18 @@ impl Writer {
     #[cold]
     pub fn store_in_background(&mut self, log: &Arc<Log>) {
         let Some(job) = self.background_job.begin() else { return };
+        if !self.is_point_due() || self.producers.len() <= QUICK_SNAPSHOT_PRODUCERS {
+            return self.capture_and_store(log, job);
+        }
 
+        log.enqueue(Work::Append, move |log, state| {
+            if let WriterState::Open(writer) = state {
+                writer.capture_and_store(log, job);
+            }
+        });
+    }
+
+    fn capture_and_store(&mut self, log: &Arc<Log>, job: impl Send + 'static) {
         let point = self.is_point_due().then(|| self.capture_point(log));
         let segment = Arc::clone(&self.segment);
         let owner = Arc::clone(log);

@@ -10,6 +10,7 @@ use ketcd_base::warn;
 use crate::config::TopicConfig;
 use crate::log::error::{ReadError, Unusable};
 use crate::log::format::file_names::SegmentFile;
+use crate::log::log_dir::offset_checkpoints::Checkpoint;
 use crate::log::partition_log::Log;
 use crate::log::partition_log::recovery::open::{first_offset, remove_files};
 use crate::log::partition_log::writer_queue::WriterState;
@@ -70,7 +71,7 @@ impl Log {
     fn store_log_start(self: &Arc<Self>) -> MaybeFuture<Result<(), Unusable>> {
         let log = Arc::clone(self);
         let directory_id = self.directory_id();
-        self.log_dir().store_log_start(move |offsets| {
+        self.log_dir().store_soon(Checkpoint::LogStart, move |offsets| {
             // A move takes the offset along. It is read only now, because the log may have restarted at another one.
             if log.directory_id() == directory_id && !log.is_removed() {
                 offsets.insert(log.partition().clone(), log.log_start_offset().get());

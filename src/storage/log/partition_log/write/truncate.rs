@@ -151,9 +151,10 @@ impl Log {
     }
 
     fn limit_checkpoint(&self, kind: Checkpoint, end: i64) -> Result<(), Unusable> {
-        self.log_dir().store(kind, |offsets| {
-            if offsets.get(self.partition()).is_some_and(|known| *known > end) {
-                offsets.insert(self.partition().clone(), end);
+        let partition = self.partition().clone();
+        self.log_dir().store_together(kind, move |offsets| {
+            if offsets.get(&partition).is_some_and(|known| *known > end) {
+                offsets.insert(partition.clone(), end);
             }
         })
     }

@@ -168,3 +168,22 @@ fn aborted_transactions_of_a_hundred_closed_segments_are_found() {
     let log = recovered(&mut fixture, config());
     assert_eq!(log.aborted_transactions(at(0), at(200)).wait_blocking().unwrap().len(), 100);
 }
+
+#[test]
+fn log_with_thousands_of_producers_takes_points_further_apart() {
+    let fixture = fixture();
+    let log = fixture.log(config());
+    for producer in 0..2000 {
+        append_ok(&log, idempotent(producer, 0, 0, 1));
+    }
+    roll(&log);
+
+    // The snapshot has 92 KB, so points are 1.5 MB apart.
+    for _ in 0..20 {
+        fixture.storage.settle();
+        append_ok(&log, batch(NOW, &[&[0; 100_000]]));
+    }
+    fixture.storage.settle();
+    let snapshots = files(&fixture).into_iter().filter_map(|name| SegmentFile::Snapshot.base_offset(&name));
+    assert_eq!(snapshots.filter(|at| *at > 2000).collect::<Vec<_>>(), [2001, 2016]);
+}

@@ -4,8 +4,9 @@ use super::*;
 use crate::log::background::io_threads::Work;
 use crate::log::background::stop_signal::Stop;
 use crate::log::dirs::scrub::scrub;
+use crate::log::tests::compacting::roll;
 use crate::log::tests::compacting::transactions::{data, marker};
-use crate::log::{Unusable, invalidate_segment_lists};
+use crate::log::{ReadError, ReadOptions, Unusable, invalidate_segment_lists};
 use crate::sys::Volume;
 
 #[test]
@@ -95,4 +96,71 @@ fn aborted_transactions_before_a_point_survive_the_loss_of_their_index() {
 
     let log = recovered(&mut fixture, dense());
     assert_eq!(log.aborted_transactions(at(0), at(52)).wait_blocking().unwrap().len(), 1);
+}
+
+#[test]
+fn abort_that_a_power_failure_has_taken_does_not_make_its_index_damaged() {
+    let mut fixture = fixture();
+    let log = fixture.log(dense());
+    fill(&log, 50);
+    log.flush().wait_blocking().unwrap();
+    fixture.dirs().housekeep();
+    let synced_bytes = log.size_bytes();
+
+    data(&log, 5, 0, &[("k", Some("aborted"))]);
+    marker(&log, 5, false);
+    fill(&log, 20);
+    fixture.crash();
+
+    reboot(&fixture);
+    let segment = fs::File::options().write(true).open(fixture.file(&SegmentFile::Log.name(0))).unwrap();
+    segment.set_len(synced_bytes).unwrap();
+    let snapshots = |offsets: std::ops::Range<i64>| {
+        offsets
+            .map(|at| fixture.file(&SegmentFile::Snapshot.name(at)))
+            .filter(|path| path.exists())
+            .collect::<Vec<_>>()
+    };
+    snapshots(50..100).iter().for_each(|path| fs::remove_file(path).unwrap());
+    let earlier = snapshots(0..50).pop().unwrap();
+
+    let log = recovered(&mut fixture, dense());
+    assert_eq!(log.aborted_transactions(at(0), at(50)).wait_blocking().unwrap(), []);
+    assert!(earlier.exists(), "the producers were rebuilt from the start of the segment");
+}
+
+#[test]
+fn damaged_index_of_aborted_transactions_is_rebuilt_only_once() {
+    let mut fixture = fixture();
+    let log = fixture.log(config());
+    fill(&log, 1);
+    roll(&log);
+    data(&log, 5, 0, &[("k", Some("aborted"))]);
+    marker(&log, 5, false);
+    roll(&log);
+    fixture.close();
+
+    let path = fixture.file(&SegmentFile::TxnIndex.name(1));
+    let original = fs::read(&path).unwrap();
+    fs::write(&path, b"damaged").unwrap();
+    recovered(&mut fixture, config()).aborted_transactions(at(0), at(3)).wait_blocking().unwrap();
+    assert_eq!(fs::read(&path).unwrap(), original);
+}
+
+#[test]
+fn wrong_offset_in_the_last_batch_hides_no_earlier_record() {
+    let mut fixture = fixture();
+    fill(&fixture.log(dense()), 8);
+    fixture.close();
+
+    let path = fixture.file(&SegmentFile::Log.name(0));
+    let mut bytes = fs::read(&path).unwrap();
+    let last_batch = bytes.len() / 8 * 7;
+    bytes[last_batch..][..8].copy_from_slice(&3_i64.to_be_bytes());
+    fs::write(&path, bytes).unwrap();
+
+    let log = recovered(&mut fixture, dense());
+    let options = ReadOptions { max_bytes: 1, min_one_batch: true, end: at(8), cursor: None };
+    assert!(matches!(log.read(at(7), options).wait_blocking(), Err(ReadError::Damaged { .. })));
+    assert_eq!(consume(&log, 3, 7, 1000).len(), 4);
 }
