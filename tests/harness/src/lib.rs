@@ -7,6 +7,7 @@
 //! | run a command of ketcd, or another program | [`program`], [`Process`], [`Java`] |
 //! | send requests | [`client`]; [`load`] for many clients whose results are checked |
 //! | break links between servers | [`network`]; [`links`] under the load of clients with default settings |
+//! | give a broker little memory, a slow disk or a cold cache | [`ControlGroup`], [`slow_volume`], [`page_cache`] |
 //! | wait | [`eventually`], with the one [`TIMEOUT`] |
 //! | share the machine with other tests | [`Ports`], [`Weight`], [`directory`] |
 //! | measure | [`measure`]; [`logs`] without a broker |
@@ -23,6 +24,7 @@ pub mod certificates;
 pub mod client;
 pub mod cluster;
 pub mod connect;
+mod control_group;
 pub mod disk;
 pub mod etcd;
 mod java;
@@ -33,11 +35,13 @@ pub mod measure;
 pub mod name_servers;
 pub mod namespaces;
 pub mod network;
+pub mod page_cache;
 pub mod process;
 pub mod program;
 pub mod sasl;
 pub mod scenario;
 pub mod share_workers;
+pub mod slow_volume;
 pub mod store;
 pub mod wall_clock;
 mod weight;
@@ -47,6 +51,7 @@ use std::path::PathBuf;
 pub use broker::Broker;
 pub use bucket::Bucket;
 pub use cluster::Cluster;
+pub use control_group::ControlGroup;
 pub use etcd::Etcd;
 pub use java::Java;
 pub use process::{Process, copy_directory};

@@ -2,7 +2,7 @@
 
 use std::ffi::OsStr;
 use std::io::{BufRead as _, BufReader, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -120,9 +120,7 @@ impl Process {
         self.signal(Signal::STOP);
         self.is_frozen.store(true, Ordering::Relaxed);
         eventually_blocking("all threads stop", || {
-            let threads = std::fs::read_dir(format!("/proc/{}/task", self.pid())).expect("the process runs");
-            let mut states =
-                threads.flatten().filter_map(|it| std::fs::read_to_string(it.path().join("stat")).ok());
+            let mut states = self.threads().filter_map(|it| std::fs::read_to_string(it.join("stat")).ok());
             states.all(|stat| fields_after_name(&stat).next().is_some_and(|state| "TtZX".contains(state)))
         });
     }
@@ -212,9 +210,50 @@ impl Process {
     pub fn memory_bytes(&self, figure: &str) -> usize {
         let status =
             std::fs::read_to_string(format!("/proc/{}/status", self.pid())).expect("the process runs");
-        let line = status.lines().find_map(|line| line.strip_prefix(figure)?.strip_prefix(':'));
-        let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<usize>().ok());
-        kib.expect("Linux reports it") * 1024
+        figure_in(&status, figure).expect("Linux reports it") * 1024
+    }
+
+    /// The bytes that the process has read from disks.
+    pub fn read_bytes(&self) -> usize {
+        read_bytes_of(Path::new(&format!("/proc/{}", self.pid())))
+    }
+
+    /// The same for its running threads whose name begins with `prefix`, which must exist.
+    pub fn read_bytes_of_threads(&self, prefix: &str) -> usize {
+        let is_wanted = |thread: &PathBuf| {
+            std::fs::read_to_string(thread.join("comm")).is_ok_and(|name| name.starts_with(prefix))
+        };
+        let threads: Vec<_> = self.threads().filter(is_wanted).collect();
+        assert!(!threads.is_empty(), "no thread is called {prefix}");
+        threads.iter().map(|thread| read_bytes_of(thread)).sum()
+    }
+
+    /// Waits for a moment in which all threads sleep: the process has done what it can without a timer or an event from outside. A thread
+    /// that waits for the processor or for a real disk does not sleep, so this also holds on a busy machine.
+    pub fn wait_until_asleep(&self) {
+        // The threads are read one after another. If two looks agree, none has run between them.
+        eventually_blocking("all threads sleep", || {
+            let first = self.switches_if_asleep();
+            first.is_some() && first == self.switches_if_asleep()
+        });
+    }
+
+    /// The context switches of each thread; `None` if one does not sleep.
+    fn switches_if_asleep(&self) -> Option<Vec<usize>> {
+        let switches = |thread: PathBuf| {
+            let status = std::fs::read_to_string(thread.join("status")).ok()?;
+            if !status.contains("State:\tS") {
+                return None;
+            }
+            figure_in(&status, "voluntary_ctxt_switches")
+        };
+        self.threads().map(switches).collect()
+    }
+
+    /// The folder of each thread in `/proc`.
+    fn threads(&self) -> impl Iterator<Item = PathBuf> {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", self.pid())).expect("the process runs");
+        threads.flatten().map(|thread| thread.path())
     }
 
     /// The processor time of all its threads, also of those that have ended, to 10 ms.
@@ -245,6 +284,18 @@ fn follow(from: impl Read + Send + 'static, output: Arc<Output>) -> JoinHandle<(
             output.more.notify_all();
         }
     })
+}
+
+/// The number in the line `NAME: NUMBER` of a file in `/proc`.
+fn figure_in(text: &str, name: &str) -> Option<usize> {
+    let (_, rest) = text.split_once(&format!("\n{name}:"))?;
+    rest.split_whitespace().next()?.parse().ok()
+}
+
+/// The bytes that the process or thread with this folder in `/proc` has read from disks.
+fn read_bytes_of(folder: &Path) -> usize {
+    let io = std::fs::read_to_string(folder.join("io")).expect("Linux reports it");
+    figure_in(&io, "read_bytes").expect("Linux reports it")
 }
 
 /// The fields of `/proc/PID/stat` from the state on. The name before them may contain spaces.

@@ -6,6 +6,7 @@ mod records;
 pub mod share_member;
 mod topics;
 mod transactions;
+mod uniform_topic;
 
 use ketcd::client::messages::TopicName;
 use ketcd::client::{BrokerConn, ClientError, StrBytes};
@@ -25,6 +26,7 @@ pub use topics::{
     try_create_topic,
 };
 pub use transactions::begin_transaction;
+pub use uniform_topic::UniformTopic;
 
 use crate::TIMEOUT;
 
