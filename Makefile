@@ -5,7 +5,7 @@
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help run build dist image image-sources deny apt-locks release release-program release-images release-chart release-checksums test smoke smoke-peers test-all release-check packages actionlint lint unit properties fuzz fuzz-smoke metadata broker process tiered browser clients groups-long sim sim-transactions sim-tiering sim-bugs cluster chaos links operators bank torture steps hostile instructions applications kubernetes arm upgrades record-release seeded peers bench bench-failover bench-peers bench-topics bench-tiered bench-instructions clean build-needs etcd
+.PHONY: help run build dist image image-sources deny apt-locks release release-program release-images release-chart release-checksums test smoke smoke-peers test-all release-check packages actionlint lint unit properties fuzz fuzz-smoke metadata broker process tiered browser clients groups-long sim sim-transactions sim-tiering sim-bugs cluster chaos links operators bank torture steps hostile scale real-size instructions applications kubernetes arm upgrades record-release seeded peers bench bench-failover bench-peers bench-topics bench-tiered bench-instructions clean build-needs etcd
 
 CARGO ?= cargo
 SETUP := tests/setup
@@ -152,6 +152,11 @@ torture: build-needs
 hostile: build-needs
 	KETCD_TEST_LONG=1 $(CARGO) test --locked --release -p ketcd --test integration -- --nocapture --skip broker:: hostile::
 
+# Count bytes read, syncs, heap and page tables at TIMES=n (4) times the sizes of `make test-all`; ONLY=module chooses tests, BROKER=path a program.
+scale: $(if $(BROKER),build-needs,build) etcd
+	KETCD_SCALE=$(or $(TIMES),4) KETCD_BENCH_BROKER=$(abspath $(or $(BROKER),target/release/ketcd)) \
+	$(CARGO) test --locked --test system -- --nocapture --test-threads=1 --skip cluster:: scale::$(ONLY)
+
 # Test the page in Chromium with 10,000 topics, and measure its cost; KETCD_BLESS=1 writes the README's picture.
 browser: build-needs
 	@$(SETUP)/browser.sh
@@ -280,6 +285,12 @@ bench-topics: build-needs etcd
 bench-tiered: dist
 	@for peer in kafka s3; do $(SETUP)/$$peer.sh || exit 1; done
 	KETCD_BENCH_BROKER=$(CURDIR)/target/dist/ketcd $(CARGO) bench --locked -p ketcd --bench tiered -- $(RUNS)
+
+# Measure ketcd in 256 MiB, and Apache Kafka, with GIB=n (30) in $TMPDIR: write, read, kill, cold start, stop (needs root); BROKER=path chooses a program.
+real-size: $(if $(BROKER),build-needs,dist)
+	@$(SETUP)/kafka.sh
+	KETCD_NO_SKIPS=1 KETCD_REAL_SIZE_GIB=$(or $(GIB),30) KETCD_BENCH_BROKER=$(abspath $(or $(BROKER),target/dist/ketcd)) \
+	$(CARGO) test --locked --test manual -- --nocapture real_size::
 
 # Count the broker's instructions for a request with callgrind.
 bench-instructions: build-needs

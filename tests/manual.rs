@@ -11,4 +11,5 @@ mod applications;
 mod instructions;
 mod kubernetes;
 mod links;
+mod real_size;
 mod upgrades;

@@ -12,4 +12,5 @@ mod clients;
 mod cluster;
 mod deploy;
 mod process;
+mod scale;
 mod tiered;
