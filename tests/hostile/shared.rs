@@ -1,16 +1,11 @@
 //! Broker processes with limited memory.
 
-use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::os::unix::process::CommandExt as _;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
 use std::sync::LazyLock;
-use std::sync::atomic::{AtomicU32, Ordering};
 
 use harness::client::{connect, produce_values};
-use harness::{Broker, TIMEOUT, eventually_blocking};
+use harness::{Broker, ControlGroup, TIMEOUT, eventually_blocking};
 use ketcd::client::BrokerConn;
 
 use crate::broker::fixture::topic;
@@ -28,39 +23,6 @@ pub struct LimitedBroker {
     group: Option<ControlGroup>,
 }
 
-/// A control group for memory.
-struct ControlGroup {
-    path: PathBuf,
-    /// Removes the group at the end of its input, which also comes if this value is never dropped.
-    _remover: Child,
-}
-
-impl ControlGroup {
-    /// `None` if this process may not create control groups.
-    fn new() -> Option<Self> {
-        static COUNT: AtomicU32 = AtomicU32::new(0);
-        let name = format!("ketcd-hostile-{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
-        let kinds = [("/sys/fs/cgroup/memory", "memory.limit_in_bytes"), ("/sys/fs/cgroup", "memory.max")];
-        kinds.into_iter().find_map(|(root, limit)| {
-            let group = Self::create(Path::new(root).join(&name))?;
-            // The file must not be created: if it is missing, the group has no memory controller.
-            let limited = fs::OpenOptions::new().write(true).open(group.path.join(limit));
-            limited.and_then(|mut file| file.write_all(MEMORY_BYTES.to_string().as_bytes())).ok()?;
-            Some(group)
-        })
-    }
-
-    fn create(path: PathBuf) -> Option<Self> {
-        fs::create_dir(&path).ok()?;
-        // A group can be removed only after its broker has ended. In a process group of its own, the shell survives Ctrl-C.
-        let script = r#"read -r _; for _ in $(seq 600); do rmdir -- "$0" && break; sleep 0.2; done"#;
-        let mut shell = Command::new("sh");
-        shell.args(["-c", script]).arg(&path).process_group(0);
-        shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
-        Some(Self { path, _remover: shell.spawn().unwrap() })
-    }
-}
-
 impl LimitedBroker {
     pub fn start() -> Self {
         Self::start_with(&[])
@@ -70,12 +32,9 @@ impl LimitedBroker {
     pub fn start_with(arguments: &[&str]) -> Self {
         let data = harness::directory();
         let node = Broker::dev(data.path(), arguments).owning(data);
-        let group = ControlGroup::new();
+        let group = ControlGroup::new(MEMORY_BYTES);
         let node = match &group {
-            Some(ControlGroup { path, .. }) => {
-                let join = r#"echo $$ > "$0/cgroup.procs" && exec "$@""#;
-                node.under(&["sh", "-c", join, path.to_str().unwrap()])
-            }
+            Some(group) => group.limit(node),
             None => node,
         };
         Self { node: node.started(), group }
