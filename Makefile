@@ -152,9 +152,9 @@ torture: build-needs
 hostile: build-needs
 	KETCD_TEST_LONG=1 $(CARGO) test --locked --release -p ketcd --test integration -- --nocapture --skip broker:: hostile::
 
-# Count bytes read, syncs, heap and page tables at TIMES=n (4) times the sizes of `make test-all`; ONLY=module chooses tests, BROKER=path a program.
+# Count bytes read, syncs, heap and page tables at TIMES=n (5) times the sizes of `make test-all`; ONLY=module chooses tests, BROKER=path a program.
 scale: $(if $(BROKER),build-needs,build) etcd
-	KETCD_SCALE=$(or $(TIMES),4) KETCD_BENCH_BROKER=$(abspath $(or $(BROKER),target/release/ketcd)) \
+	KETCD_SCALE=$(or $(TIMES),5) KETCD_BENCH_BROKER=$(abspath $(or $(BROKER),target/release/ketcd)) \
 	$(CARGO) test --locked --test system -- --nocapture --test-threads=1 --skip cluster:: scale::$(ONLY)
 
 # Test the page in Chromium with 10,000 topics, and measure its cost; KETCD_BLESS=1 writes the README's picture.
