@@ -207,6 +207,7 @@ operators: build-needs etcd
 
 # Test that the cluster tests detect brokers with one guard disabled.
 seeded: build-needs etcd
+	@for peer in s3 faketime; do $(SETUP)/$$peer.sh || exit 1; done
 	$(CARGO) test --locked --features seeded-bugs --test system -- seeded
 
 # Test with callgrind that a creation costs as much beside 20,000 topics as beside 2,000 (needs an idle machine).
