@@ -72,7 +72,7 @@ impl Node {
         UniformTopic::open(&address, name, partitions as i32, record_bytes).await
     }
 
-    /// Creates a topic of tiny batches, whose segments roll when their indexes have so many entries.
+    /// Creates a topic of tiny batches, whose segments roll when the length of their time index reaches `entries`.
     pub async fn create_rolling(&self, name: &str, partitions: usize, entries: usize) -> UniformTopic {
         let index_bytes = (entries * TIME_ENTRY_BYTES).to_string();
         self.create(name, partitions, 1, &[INDEX_EACH_BATCH, ("segment.index.bytes", &index_bytes)]).await
@@ -115,7 +115,7 @@ impl Node {
         self.volume.calls(CANARY_SYNC).len()
     }
 
-    /// Waits until at least so many whole [`Node::seconds`] have passed.
+    /// Waits until [`Node::seconds`] has grown by more than `seconds`.
     pub async fn pass_seconds(&self, seconds: usize) {
         let last = self.seconds() + seconds;
         eventually("housekeeping goes on", async || self.seconds() > last).await;

@@ -16,7 +16,7 @@ use crate::types::{MaybeFuture, TopicPartition};
 
 /// The partitions of one request arrive one by one. A write begins when none has come for this time.
 const PAUSE: Duration = Duration::from_millis(10);
-/// It begins after so many such times at the latest.
+/// The maximum number of pauses before a write, if partitions keep arriving.
 const PAUSES_MAX: usize = 20;
 
 #[derive(Default)]

@@ -17,7 +17,7 @@ use crate::sys::files::small_file::if_present;
 use crate::sys::volume::is_full;
 use crate::types::Millis;
 
-/// So many entries at the end of a time index must be in order before its last one is believed.
+/// The number of entries at the end of a time index that are validated before its last timestamp is used.
 const LAST_TIME_ENTRIES: u64 = 16;
 
 impl Log {

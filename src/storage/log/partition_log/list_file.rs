@@ -10,6 +10,7 @@ use parking_lot::{MappedMutexGuard, MutexGuard};
 
 use super::Log;
 use super::kept_points::KeptPoints;
+use super::recovery::open::first_offset;
 use crate::log::format::file_names::{SEGMENT_LIST, SegmentFile};
 use crate::log::format::index::IndexSums;
 use crate::log::log_dir::{LogDir, gate};
@@ -109,7 +110,7 @@ impl Log {
             return Ok(());
         }
 
-        let first = segments.first().map_or(0, |first| first.base_offset());
+        let first = first_offset(&segments).get();
         let all = self.read_rows()?;
         let mut rows = all.clone();
         rows.retain(|row| {

@@ -10,7 +10,7 @@ use crate::sys::Map;
 
 /// Entries are appended to their file when this many have gathered.
 const BLOCK_ENTRIES: usize = 192;
-/// So many entries stay in memory after they were written, for the readers near the end of the log.
+/// The number of entries that stay in memory after they were written, for the readers near the end of the log.
 const KEPT_ENTRIES: usize = 32;
 /// The smallest size of a page.
 const PAGE_BYTES: usize = 4096;
@@ -220,5 +220,36 @@ impl<E: IndexEntry> Index<E> {
     #[cfg(test)]
     pub const fn heap_bytes(&self) -> usize {
         self.recent.capacity() * size_of::<E>()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::segment::scan::map_file;
+    use crate::sys::Volume;
+
+    #[test]
+    fn floor_is_last_entry_not_above() {
+        let entries: Vec<_> =
+            (1..=100).map(|i| OffsetEntry { relative_offset: i * 10, position: i * 4096 }).collect();
+        let directory = support::directory_in_memory();
+        let volume = Volume::open(directory.path()).unwrap();
+        volume.write_rebuildable("index", &encode(&entries)).unwrap();
+
+        let mut mapped = Index::default();
+        mapped.set_loaded(FileSum::of_entries(&entries), map_file(&volume, "index").unwrap());
+        let memory = Index::continuing(FileSum::default(), entries);
+
+        for index in [memory, mapped] {
+            let by_offset = |offset: u32| index.floor(|entry| entry.relative_offset <= offset).unwrap();
+            let by_position = |position: u32| index.floor(|entry| entry.position <= position).unwrap();
+            assert_eq!(by_offset(9), None);
+            assert_eq!(by_offset(10).unwrap().position, 4096);
+            assert_eq!(by_offset(19).unwrap().position, 4096);
+            assert_eq!(by_offset(u32::MAX).unwrap().position, 409_600);
+            assert_eq!(by_position(4095), None);
+            assert_eq!(by_position(8192).unwrap().relative_offset, 20);
+        }
     }
 }

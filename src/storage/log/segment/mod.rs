@@ -30,7 +30,7 @@ pub(super) use extension::step;
 
 /// Marks a largest timestamp that was not read yet.
 const UNKNOWN: Millis = Millis::MIN;
-/// So many of the bytes that were just appended are assumed to be in memory, without a check.
+/// The maximum number of newly appended bytes that reads assume to be in memory, without a check.
 const HOT_BYTES: u32 = 1 << 20;
 /// A reader within this distance of the log's end does not count as behind.
 const NEAR_END_BYTES: u32 = 32 << 20;

@@ -145,6 +145,14 @@ impl Fixture {
         }
     }
 
+    /// Makes the next start find that the machine has restarted.
+    #[cfg(test)]
+    pub fn reboot(&self) {
+        let marker = self.path().join(super::format::file_names::RUN_MARKER);
+        let text = std::fs::read_to_string(&marker).unwrap();
+        std::fs::write(&marker, text.replace("\"boot_id\":\"", "\"boot_id\":\"0")).unwrap();
+    }
+
     pub fn log(&self, config: TopicConfig) -> Arc<Log> {
         self.log_of("t", 0, config)
     }

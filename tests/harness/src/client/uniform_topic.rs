@@ -67,7 +67,7 @@ impl UniformTopic {
         request
     }
 
-    /// Appends so many batches to each partition.
+    /// Appends the given number of batches to each partition.
     pub async fn append(&mut self, batches: usize) {
         let mut peer = connect(&self.leader).await;
         for _ in 0..batches {
@@ -78,7 +78,7 @@ impl UniformTopic {
         }
     }
 
-    /// Appends at least so many bytes to each partition.
+    /// Appends at least `bytes` to each partition.
     pub async fn append_bytes(&mut self, bytes: usize) {
         self.append(bytes.div_ceil(self.next_batch().len())).await;
     }

@@ -81,7 +81,7 @@ fn replace_with_locked(path: &Path, text: &str) -> File {
     let next = path.with_extension("next");
     let mut file = File::create(&next).expect("a file of the test");
     file.write_all(text.as_bytes()).expect("a file of the test");
-    file.lock().expect("nobody else has the file");
+    file.lock().expect("a new file is not locked");
 
     fs::rename(next, path).expect("a file of the test");
     file

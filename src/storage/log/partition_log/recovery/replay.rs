@@ -185,7 +185,7 @@ fn keep_or_remove(log: &Log, points: &mut BTreeSet<i64>, at: i64, is_usable: boo
     Ok(())
 }
 
-fn remove_snapshot(log: &Log, at: i64) -> io::Result<()> {
+pub(in crate::log) fn remove_snapshot(log: &Log, at: i64) -> io::Result<()> {
     gate::remove_other_file(&log.log_dir().volume, &SegmentFile::Snapshot.path(&log.directory(), at))
 }
 

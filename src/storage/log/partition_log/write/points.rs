@@ -12,6 +12,8 @@ use crate::log::background::io_threads::Work;
 use crate::log::format::file_names::SegmentFile;
 use crate::log::log_dir::gate;
 use crate::log::partition_log::Log;
+use crate::log::partition_log::recovery::open::first_offset;
+use crate::log::partition_log::recovery::replay::remove_snapshot;
 use crate::log::partition_log::writer::Writer;
 use crate::log::partition_log::writer_queue::WriterState;
 use crate::log::producers::{snapshot, transactions};
@@ -153,13 +155,12 @@ impl Log {
     /// Removes the snapshots of points that are no longer needed. One at the start of a segment stays as long as that segment.
     pub(super) fn remove_outdated_snapshots(&self) -> io::Result<()> {
         let Some(segments) = self.segments() else { return Ok(()) };
-        let first = segments.first().map_or(0, |first| first.base_offset());
+        let first = first_offset(&segments).get();
         let outdated = self.lock_list().points.take_outdated(first, self.high_watermark().get());
 
         for at in outdated {
             if segments.binary_search_by_key(&at, |segment| segment.base_offset()).is_err() {
-                let path = SegmentFile::Snapshot.path(&self.directory(), at);
-                gate::remove_other_file(&self.log_dir().volume, &path)?;
+                remove_snapshot(self, at)?;
             }
         }
         Ok(())

@@ -163,9 +163,7 @@ fn records_lost_with_the_power_are_not_taken_for_a_gap_of_the_cleaner() {
     std::os::unix::fs::FileExt::write_all_at(&file, &vec![0; (ends[2] - ends[1]) as usize], ends[1]).unwrap();
     let checkpoint = fixture.path().join("recovery-point-offset-checkpoint");
     assert!(std::fs::remove_file(&checkpoint).is_ok() || !checkpoint.exists());
-    let marker = fixture.path().join("ketcd-run");
-    let text = std::fs::read_to_string(&marker).unwrap();
-    std::fs::write(&marker, text.replace("\"boot_id\":\"", "\"boot_id\":\"0")).unwrap();
+    fixture.reboot();
     fixture.open();
     let error = fixture.log(compacted()).ready().wait_blocking().unwrap_err();
     assert!(error.to_string().contains("log ends at 2, but had records up to 4"), "{error}");

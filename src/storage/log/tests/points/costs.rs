@@ -42,7 +42,7 @@ fn recovery_after_a_power_failure_begins_at_a_point_that_housekeeping_has_synced
     fill(&log, 50);
     fixture.dirs().housekeep();
     fixture.crash();
-    reboot(&fixture);
+    fixture.reboot();
 
     let log = without_first_batches(&mut fixture, |fixture| recovered(fixture, dense()));
     assert_eq!((log.recovery_point(), values(&log).len()), (at(50), 100));

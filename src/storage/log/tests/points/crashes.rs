@@ -64,7 +64,7 @@ impl History {
         Self { fixture, log, random: Random::new(seed), epoch: 0, appends: 0, acknowledged: 0 }
     }
 
-    /// Works until the disk has made so many changes, and kills the broker there.
+    /// Runs random operations, and kills the broker after `steps` changes of files.
     fn run_for(&mut self, steps: u64) {
         self.fixture.faults(0).set_steps_left(Some(steps));
         while self.fixture.faults(0).steps_left() > 0 {
@@ -114,7 +114,7 @@ impl History {
 
     /// Loses parts of the files that are not synced: records from the stored recovery point on, indexes, snapshots and the list.
     fn lose_power(&mut self) {
-        reboot(&self.fixture);
+        self.fixture.reboot();
         let checkpoints = OffsetCheckpoints::read(&Volume::open(&self.fixture.path()).unwrap()).unwrap();
         let synced = checkpoints.get(Checkpoint::RecoveryPoint, self.log.partition());
         self.acknowledged = self.acknowledged.min(synced);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use crate::config::TopicConfig;
 use crate::log::Log;
-use crate::log::format::file_names::{RUN_MARKER, SEGMENT_LIST, SegmentFile};
+use crate::log::format::file_names::{SEGMENT_LIST, SegmentFile};
 use crate::log::testing::*;
 
 const POINT_BYTES: u32 = 2000;
@@ -46,13 +46,6 @@ fn fill(log: &Arc<Log>, count: i64) {
 fn offset_at_time(log: &Arc<Log>, timestamp: i64) -> Option<i64> {
     let found = log.offset_for_timestamp(timestamp, log.log_end_offset()).wait_blocking().unwrap();
     found.map(|found| found.offset.get())
-}
-
-/// Makes the next start find that the machine has restarted.
-fn reboot(fixture: &Fixture) {
-    let marker = fixture.path().join(RUN_MARKER);
-    let text = fs::read_to_string(&marker).unwrap();
-    fs::write(&marker, text.replace("\"boot_id\":\"", "\"boot_id\":\"0")).unwrap();
 }
 
 /// Runs `operation` while the beginning of the first segment, after its first header, is garbage. A scan would stop there.

@@ -112,7 +112,7 @@ fn abort_that_a_power_failure_has_taken_does_not_make_its_index_damaged() {
     fill(&log, 20);
     fixture.crash();
 
-    reboot(&fixture);
+    fixture.reboot();
     let segment = fs::File::options().write(true).open(fixture.file(&SegmentFile::Log.name(0))).unwrap();
     segment.set_len(synced_bytes).unwrap();
     let snapshots = |offsets: std::ops::Range<i64>| {

@@ -292,9 +292,7 @@ fn hole_above_recovery_point_after_power_failure_is_a_missing_end() {
     let (mut fixture, ends) = crashed(false);
     flip(&fixture, ends[4] + 70);
     // Another boot id: pages that were not synced may be lost.
-    let marker = fixture.path().join("ketcd-run");
-    let text = fs::read_to_string(&marker).unwrap();
-    fs::write(&marker, text.replace("\"boot_id\":\"", "\"boot_id\":\"0")).unwrap();
+    fixture.reboot();
     fixture.open();
     // The broker registers and ends before it recovers this log.
     fixture.dirs().registered().unwrap();
@@ -309,7 +307,7 @@ fn hole_above_recovery_point_after_power_failure_is_a_missing_end() {
     fixture.dirs().finish_loading();
     fixture.storage.settle();
     fixture.dirs().housekeep();
-    let marker = fs::read_to_string(&marker).unwrap();
+    let marker = fs::read_to_string(fixture.path().join("ketcd-run")).unwrap();
     assert!(marker.contains(r#""lost":{"pages":false,"logs":false}"#), "{marker}");
 }
 

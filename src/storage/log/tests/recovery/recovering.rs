@@ -302,9 +302,7 @@ fn clean_stop_still_counts_after_a_start_that_ended_before_its_registration() {
         fixture.open().close_unused();
         fixture.dirs = None;
         // The machine restarts.
-        let marker = fixture.path().join("ketcd-run");
-        let text = fs::read_to_string(&marker).unwrap();
-        fs::write(&marker, text.replace("\"boot_id\":\"", "\"boot_id\":\"0")).unwrap();
+        fixture.reboot();
     }
     fixture.open();
     assert!(fixture.dirs().was_clean() && !fixture.dirs().data_may_be_lost());
