@@ -164,8 +164,10 @@ public class Agent {
                 config.put("max.block.ms", 120_000);
                 config.put("linger.ms", 5);
                 stream = new Stream(config, topic, c.get("partitions").asInt(), c.path("pause_ms").asLong(1));
+                stream.limit = c.path("limit").asLong(Long.MAX_VALUE);
                 stream.start();
             }
+            case "stream_limit" -> stream.limit = c.get("limit").asLong();
             case "stream_status" -> stream.status(answer);
             case "stream_stop" -> {
                 stream.stopping = true;

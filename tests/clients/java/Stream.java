@@ -18,6 +18,8 @@ class Stream extends Thread {
     final AtomicLongArray acknowledged;
     final Queue<String> failed = new ConcurrentLinkedQueue<>();
     volatile boolean stopping;
+    /** The stream waits when each partition has this many records. */
+    volatile long limit;
 
     Stream(Map<String, Object> config, String topic, int partitions, long pauseMs) {
         this.producer = new KafkaProducer<>(config, new ByteArraySerializer(), new ByteArraySerializer());
@@ -32,7 +34,7 @@ class Stream extends Thread {
     public void run() {
         try {
             while (!stopping) {
-                for (int p = 0; p < sent.length(); p++) {
+                for (int p = 0; p < sent.length() && sent.get(p) < limit; p++) {
                     int partition = p;
                     byte[] value = Long.toString(sent.get(p)).getBytes(StandardCharsets.US_ASCII);
                     producer.send(new ProducerRecord<>(topic, p, null, value), (metadata, error) -> {

@@ -34,15 +34,22 @@ fn kafka_streams_counts_exactly_once_although_broker_is_killed() {
         Java,
         &json!({"do": "digits_start", "id": "digits", "topic": "numbers", "to": "counts", "directory": state.path()}),
     );
-    // On a busy machine, faster input would outgrow what the application can count within the time limit.
-    clients.ask(Java, &json!({"do": "stream_start", "topic": "numbers", "partitions": 3, "pause_ms": 10}));
+    // On a busy machine, unlimited input would outgrow what the application can count within the time limit.
+    clients.ask(
+        Java,
+        &json!({"do": "stream_start", "topic": "numbers", "partitions": 3, "pause_ms": 10, "limit": 100}),
+    );
     let read = |count: usize| {
         let read = json!({
             "do": "read_numbers", "topic": "counts", "partitions": DIGITS, "committed": true, "count": count,
         });
         clients.ask(Java, &read)["numbers"].take()
     };
-    read(5000);
+    read(3 * digits_below(100).iter().sum::<usize>());
+
+    // The application runs now, so the kill meets it while it counts the next numbers.
+    clients.ask(Java, &json!({"do": "stream_limit", "limit": 1200}));
+    read(2000);
     broker.kill();
     broker.start();
     let written = clients.ask(Java, &json!({"do": "stream_stop"}));
