@@ -19,6 +19,7 @@ use parking_lot::{FairMutex, Mutex};
 use self::index::{Indexes, NotLoaded};
 use self::scan::Scan;
 use self::verified_ranges::{CheckedRanges, Damage};
+use super::background::io_threads::SingleJob;
 use super::error::{ReadError, Unusable};
 use super::format::file_names::SegmentFile;
 use super::format::index::OffsetEntry;
@@ -79,20 +80,10 @@ pub(super) struct Segment {
     pub is_counted: AtomicBool,
     checked: Mutex<CheckedRanges>,
     checking: FairMutex<()>,
-    /// Whether a job that reads ahead is queued or running.
-    reads_ahead: AtomicBool,
+    pub read_ahead: SingleJob,
     /// Whether the index was compared with all batches.
     index_checked: AtomicBool,
     damage: ArcSwapOption<Damage>,
-}
-
-/// See [`Segment::begin_read_ahead`].
-pub(super) struct ReadAheadGuard(Arc<Segment>);
-
-impl Drop for ReadAheadGuard {
-    fn drop(&mut self) {
-        self.0.reads_ahead.store(false, Ordering::Release);
-    }
 }
 
 /// Work for a storage thread that a reader has to wait for.
@@ -219,11 +210,6 @@ impl Segment {
                 && self.sendable_file().is_some()
                 && self.unchecked(range.start..end).is_none()
                 && self.map.load().as_deref().is_some_and(|map| map.is_resident(last_byte)))
-    }
-
-    /// `None` if a job reads ahead in this segment. Otherwise the caller's job does, until it drops the result.
-    pub fn begin_read_ahead(self: &Arc<Self>) -> Option<ReadAheadGuard> {
-        (!self.reads_ahead.swap(true, Ordering::Acquire)).then(|| ReadAheadGuard(Arc::clone(self)))
     }
 
     /// The open file, if the segment is active or not synced.

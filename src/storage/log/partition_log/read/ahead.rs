@@ -28,7 +28,7 @@ impl Log {
             return;
         }
 
-        let Some(only_job) = segment.begin_read_ahead() else { return };
+        let Some(only_job) = segment.read_ahead.begin() else { return };
         let log = Arc::clone(self);
         let segment = Arc::clone(segment);
         self.log_dir().storage.run(Work::ReadAhead, move || {
