@@ -311,16 +311,15 @@ pub(in crate::log) fn checkpoint<'a>(
         let behind: Vec<_> = {
             let written = log_dir.checkpoints.lock();
             let known = logs.clone().filter(|log| log.is_recovered());
-            known.filter(|log| is_behind(&written, kind, log)).collect()
+            known.filter(|log| is_behind(&written, kind, log)).cloned().collect()
         };
         if behind.is_empty() {
             return true;
         }
-        let stored = log_dir.store(kind, |offsets| {
+        let directory_id = log_dir.directory_id;
+        let stored = log_dir.store(kind, move |offsets| {
             // A log that was moved or removed in the meantime has no offsets here.
-            let here = behind
-                .into_iter()
-                .filter(|log| log.log_dir().directory_id == log_dir.directory_id && !log.is_removed());
+            let here = behind.iter().filter(|log| log.directory_id() == directory_id && !log.is_removed());
             offsets.extend(here.map(|log| (log.partition().clone(), offset_for(kind, log))));
         });
         if let Err(error) = &stored {

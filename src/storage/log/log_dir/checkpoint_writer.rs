@@ -70,13 +70,8 @@ impl LogDir {
         result
     }
 
-    /// Changes a checkpoint and writes it to the disk.
-    pub fn store(&self, kind: Checkpoint, change: impl FnOnce(&mut Offsets)) -> Result<(), Unusable> {
-        self.write_checkpoints(|checkpoints| self.change_in(checkpoints, kind, change))
-    }
-
-    /// As [`LogDir::store`], but threads that wait at the same time share one write.
-    pub fn store_together(
+    /// Changes a checkpoint and writes it to the disk. Threads that wait at the same time share one write.
+    pub fn store(
         &self,
         kind: Checkpoint,
         change: impl Fn(&mut Offsets) + Send + 'static,
@@ -87,7 +82,7 @@ impl LogDir {
         result.try_recv().unwrap_or(Err(Unusable::Closed))
     }
 
-    /// As [`LogDir::store_together`], for callers that wait without a thread.
+    /// As [`LogDir::store`], for callers that wait without a thread.
     pub fn store_soon(
         self: &Arc<Self>,
         kind: Checkpoint,
@@ -109,24 +104,17 @@ impl LogDir {
         self.write_checkpoints(|checkpoints| {
             let pending = self.checkpoint_writer.pending.lock().remove(&kind).unwrap_or_default();
             let change_all = |offsets: &mut Offsets| pending.iter().for_each(|one| (one.change)(offsets));
-            let result = self.check().and_then(|()| self.change_in(checkpoints, kind, change_all));
+            let result = self.check().and_then(|()| {
+                checkpoints
+                    .change(kind, &self.volume, change_all)
+                    .map_err(|error| self.write_error("offset checkpoint", error))
+            });
 
             for one in pending {
                 // The caller may have stopped waiting.
                 let _ = one.stored.send(result.clone());
             }
         });
-    }
-
-    fn change_in(
-        &self,
-        checkpoints: &mut OffsetCheckpoints,
-        kind: Checkpoint,
-        change: impl FnOnce(&mut Offsets),
-    ) -> Result<(), Unusable> {
-        checkpoints
-            .change(kind, &self.volume, change)
-            .map_err(|error| self.write_error("offset checkpoint", error))
     }
 
     /// Removes partitions from all checkpoints. Writes each checkpoint that contains one of them once.

@@ -54,8 +54,17 @@ pub(in crate::log) enum Attempt {
     /// The append of a batch with this header and size.
     Append(BatchHeader, usize),
     Sync,
+    /// The write of a point, or of the index entries between two.
+    Point,
     /// The search for the file of the active segment.
     Find,
+}
+
+impl Attempt {
+    /// Whether its failure is stored in place of an `earlier` one. A point must not hide a failure that costs records.
+    const fn replaces(self, earlier: Self) -> bool {
+        !matches!(self, Self::Point) || matches!(earlier, Self::Point | Self::Open)
+    }
 }
 
 /// Why the last attempt to open or write a log's files failed.
@@ -133,6 +142,7 @@ impl Log {
             Attempt::Open => Ok(()),
             Attempt::Find => self.check_active_file(),
             Attempt::Sync => self.sync_now().map(drop),
+            Attempt::Point => self.check_active_file().and_then(|()| writer.repeat_point(self)),
             // Other batches were appended since.
             Attempt::Append(..) if self.log_end_offset() > failure.end => Ok(()),
             Attempt::Append(header, size) => {
@@ -202,6 +212,10 @@ impl Log {
         let now_ms = log_dir.clock.elapsed_ms();
         let end = self.log_end_offset();
         let mut failure = self.failure.last.lock();
+        if failure.as_ref().is_some_and(|earlier| !attempt.replaces(earlier.attempt)) {
+            return;
+        }
+
         let before = failure.as_ref().map(|before| before.health);
         let (since_ms, is_queued) =
             failure.as_ref().map_or((now_ms, false), |it| (it.since_ms, it.is_queued));

@@ -3,6 +3,7 @@
 //! A log is *closed* (no file, no map, a few hundred bytes) or *open*, with a [`writer`] in its [`writer_queue`]. [`mod@write`] and
 //! [`read`] use an open log, and [`recovery`] opens and closes it.
 
+mod epochs;
 pub(super) mod failing;
 mod index_files;
 mod kept_points;
@@ -18,11 +19,12 @@ pub(super) mod writer_queue;
 use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
+use self::epochs::EpochCache;
 use self::failing::FailureState;
 use self::list_file::ListState;
 use self::read::read_committed::UnstableOffsets;
@@ -32,7 +34,6 @@ use self::writer_queue::{Closed, WriterState, Writes};
 use super::callbacks::Callback;
 use super::error::Unusable;
 use super::format::clean_shutdown::{LogEnd, UNKNOWN};
-use super::format::leader_epochs::Epochs;
 use super::format::offset;
 use super::log_dir::LogDir;
 use super::log_dir::gate::Permit;
@@ -41,7 +42,7 @@ use super::producers::ProducerEntry;
 use super::removal_reason::RemovalReason;
 use super::segment::Segment;
 use crate::config::TopicConfig;
-use crate::types::{LeaderEpoch, MaybeFuture, Millis, Offset, TopicId, TopicPartition};
+use crate::types::{MaybeFuture, Millis, Offset, TopicId, TopicPartition};
 
 /// The logs of a broker.
 pub(super) type LogTable = Mutex<HashMap<TopicPartition, Arc<Log>>>;
@@ -83,15 +84,6 @@ pub struct Log {
     damaged: Callback<dyn Fn() + Send + Sync>,
 }
 
-#[derive(Debug)]
-struct EpochCache {
-    entries: Mutex<Epochs>,
-    /// The newest of the entries, -1 if there is none.
-    latest: AtomicI32,
-    /// Whether `leader-epoch-checkpoint` lacks changes of the entries.
-    is_dirty: AtomicBool,
-}
-
 impl Log {
     pub(super) fn new(
         log_dir: Arc<LogDir>,
@@ -102,8 +94,6 @@ impl Log {
         ClosedLogState { closed, recovery_point, end }: ClosedLogState,
     ) -> Arc<Self> {
         let recovered = !matches!(closed, Closed::Unclean) && end.first_undecided != Some(UNKNOWN);
-        let epochs = Epochs::new(end.epochs);
-        let latest = AtomicI32::new(epochs.latest().unwrap_or(-1));
         let log = Arc::new_cyclic(|me| Self {
             usage: Usage::new(registry, me, log_dir.clock.elapsed().as_secs()),
             log_dir: ArcSwap::new(log_dir),
@@ -120,7 +110,7 @@ impl Log {
             segments: ArcSwapOption::empty(),
             swapping: RwLock::new(()),
             uncommitted_reads: AtomicU32::new(0),
-            epochs: EpochCache { latest, entries: Mutex::new(epochs), is_dirty: AtomicBool::new(false) },
+            epochs: EpochCache::new(end.epochs),
             list: Mutex::new(None),
             undecided: UnstableOffsets::new(end.first_undecided),
             writes: Writes::new(closed),
@@ -252,43 +242,6 @@ impl Log {
         }))
     }
 
-    /// The newest leader epoch in the log.
-    pub fn latest_epoch(&self) -> Option<LeaderEpoch> {
-        let latest = self.epochs.latest.load(Ordering::Acquire);
-        (latest >= 0).then_some(LeaderEpoch(latest))
-    }
-
-    /// Starts leader epoch `epoch` at the log's end. Call before the first append of the epoch.
-    /// An epoch that is not newer than the latest changes nothing. Writes no file: the next sync writes the checkpoint, and recovery
-    /// rebuilds lost entries from the batches.
-    pub fn begin_epoch(&self, epoch: LeaderEpoch) {
-        self.assign_epoch(epoch, self.log_end.load(Ordering::Acquire));
-    }
-
-    pub(super) fn assign_epoch(&self, epoch: LeaderEpoch, start_offset: i64) {
-        self.change_epochs(|epochs| epochs.assign(epoch.get(), start_offset));
-    }
-
-    /// Changes the epochs; `change` returns whether it changed them.
-    pub(super) fn change_epochs(&self, change: impl FnOnce(&mut Epochs) -> bool) {
-        let mut epochs = self.epochs.entries.lock();
-        if change(&mut epochs) {
-            self.epochs.latest.store(epochs.latest().unwrap_or(-1), Ordering::Release);
-            self.epochs.is_dirty.store(true, Ordering::Release);
-        }
-    }
-
-    /// The end of `epoch` in this log (`OffsetForLeaderEpoch`): the largest epoch not above it, and the offset where the next one
-    /// begins. `None` if the epoch is newer than the log's latest, or the log has none.
-    pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
-        self.epochs.entries.lock().end_offset_for(epoch, self.log_end_offset())
-    }
-
-    /// The leader epoch of the record at `offset`.
-    pub fn epoch_of(&self, offset: Offset) -> Option<LeaderEpoch> {
-        self.epochs.entries.lock().epoch_of(offset.get()).map(LeaderEpoch)
-    }
-
     /// The state of the log's idempotent producers, by id.
     pub fn producers(self: &Arc<Self>) -> MaybeFuture<Result<Vec<ProducerEntry>, Unusable>> {
         if let WriterState::Open(writer) = &self.writes.queue.lock().state {
@@ -297,15 +250,10 @@ impl Log {
         self.submit(|log, state| log.writer(state).map(|writer| writer.producers.describe()))
     }
 
-    /// All epochs and their start offsets, for checkpoints.
-    pub(super) fn epoch_entries(&self) -> Vec<(i32, i64)> {
-        self.epochs.entries.lock().entries().to_vec()
-    }
-
     /// Writes an offset of this log to a checkpoint of its log directory.
     pub(super) fn store_offset(&self, kind: Checkpoint, at: Offset) -> Result<(), Unusable> {
         let partition = self.partition.clone();
-        self.log_dir().store_together(kind, move |offsets| {
+        self.log_dir().store(kind, move |offsets| {
             offsets.insert(partition.clone(), at.get());
         })
     }

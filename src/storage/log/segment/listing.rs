@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
+use super::list::Rows;
 use super::scan::{ScanOptions, map_file, scan};
 use crate::log::format::file_names::{CLEANED_SUFFIX, DELETED_SUFFIX, SWAP_SUFFIX, SegmentFile};
 use crate::sys::Volume;
@@ -50,6 +51,7 @@ impl Listing {
         &self,
         volume: &Arc<Volume>,
         directory: &str,
+        rows: &Rows,
         recorded: i64,
         may_have_gaps: bool,
     ) -> io::Result<i64> {
@@ -63,6 +65,10 @@ impl Listing {
         let Some(last) = bases.filter(|base| *base < first).max() else { return Ok(recorded) };
         if may_have_gaps {
             // The batches of a compacted segment do not tell where it ended.
+            return Ok(first);
+        }
+
+        if rows.of_segment(last).any(|row| row.end.offset == first) {
             return Ok(first);
         }
 

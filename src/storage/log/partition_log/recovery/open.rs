@@ -23,6 +23,7 @@ use crate::log::partition_log::writer::{Writer, jitter_ms};
 use crate::log::partition_log::writer_queue::Closed;
 use crate::log::producers::Producers;
 use crate::log::segment::Segment;
+use crate::log::segment::list::Rows;
 use crate::log::segment::listing::Listing;
 use crate::log::segment::scan::Scan;
 use crate::sys::DataFile;
@@ -52,7 +53,7 @@ pub(in crate::log) fn open(
     log.recovered.store(true, Ordering::Release);
 
     if !is_at_point {
-        log.report_optional(writer.write_point(log));
+        log.report_point(writer.write_point(log));
     }
     Ok(writer)
 }
@@ -156,7 +157,8 @@ fn recover(log: &Arc<Log>, accepts_damage: bool, has_readers: bool) -> Result<Op
         log.limit_checkpoints(start)?;
         return Opened::empty(log, start);
     };
-    raise_start_past_deleted(log, &listing)?;
+    let mut rows = log.read_rows()?;
+    raise_start_past_deleted(log, &listing, &rows)?;
     let start = log.log_start_offset().get();
     for name in &listing.left_behind {
         gate::remove_other_file(&log.log_dir().volume, &format!("{}/{name}", log.directory()))?;
@@ -171,7 +173,6 @@ fn recover(log: &Arc<Log>, accepts_damage: bool, has_readers: bool) -> Result<Op
         // It is not synced when it is written.
         write_topic_id(log)?;
     }
-    let mut rows = log.read_rows()?;
     if log.log_dir().lost.pages {
         rows.retain(|row| row.end.offset <= log.recovery_point().get());
     }
@@ -215,9 +216,10 @@ fn recover(log: &Arc<Log>, accepts_damage: bool, has_readers: bool) -> Result<Op
 }
 
 /// Raises a start offset that was not on the disk yet when the segments before it were removed. Their renamed files are still there.
-fn raise_start_past_deleted(log: &Log, listing: &Listing) -> Result<(), FileError> {
+fn raise_start_past_deleted(log: &Log, listing: &Listing, rows: &Rows) -> Result<(), FileError> {
     let recorded = log.log_start_offset().get();
-    let start = listing.log_start(&log.log_dir().volume, &log.directory(), recorded, log.may_have_gaps())?;
+    let start =
+        listing.log_start(&log.log_dir().volume, &log.directory(), rows, recorded, log.may_have_gaps())?;
     if recorded < start {
         log.store_offset(Checkpoint::LogStart, offset(start))?;
         log.set_log_start(&Permit::UNUSED, start);

@@ -217,8 +217,10 @@ fn admit_offset(log: &Arc<Log>, state: &mut WriterState, header: &BatchHeader) -
 /// Stores on disk that this log may have gaps, as the cleaner does. Otherwise recovery would treat a gap as damage.
 fn note_gap(log: &Log) -> Result<(), AppendError> {
     if log.cleaned_offset().is_none() {
-        log.log_dir().store(Checkpoint::Cleaner, |offsets| {
-            offsets.entry(log.partition().clone()).or_insert(log.log_start_offset().get());
+        let partition = log.partition().clone();
+        let start = log.log_start_offset().get();
+        log.log_dir().store(Checkpoint::Cleaner, move |offsets| {
+            offsets.entry(partition.clone()).or_insert(start);
         })?;
     }
     Ok(())

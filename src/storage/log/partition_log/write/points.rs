@@ -9,9 +9,11 @@ use std::sync::Arc;
 use ketcd_base::warn;
 
 use crate::log::background::io_threads::Work;
+use crate::log::error::Unusable;
 use crate::log::format::file_names::SegmentFile;
 use crate::log::log_dir::gate;
 use crate::log::partition_log::Log;
+use crate::log::partition_log::failing::Attempt;
 use crate::log::partition_log::recovery::open::first_offset;
 use crate::log::partition_log::recovery::replay::remove_snapshot;
 use crate::log::partition_log::writer::Writer;
@@ -59,7 +61,7 @@ impl Writer {
         let segment = Arc::clone(&self.segment);
         let owner = Arc::clone(log);
         log.log_dir().storage.run(Work::Index, move || {
-            owner.report_optional(owner.store_if_active(&segment, point));
+            owner.report_point(owner.store_if_active(&segment, point));
             drop(job);
         });
     }
@@ -69,6 +71,15 @@ impl Writer {
         let point = self.capture_point(log);
         let files = self.segment.indexes.lock_files().ok_or(io::ErrorKind::NotFound)?;
         log.store_point(&files, &self.segment, &point)
+    }
+
+    /// Writes a point after one has failed. Waits for the disk.
+    pub fn repeat_point(&mut self, log: &Log) -> Result<(), Unusable> {
+        // ORDER: an earlier point that is written later would shorten the `.txnindex`.
+        let Some(_job) = self.background_job.begin() else {
+            return Err(Unusable::Io(Arc::new(io::ErrorKind::ResourceBusy.into())));
+        };
+        self.write_point(log).map_err(|error| log.point_failed(error))
     }
 
     /// Makes sure that no captured point is written any more, because the records will change. The segment takes no more appends.
@@ -90,7 +101,20 @@ impl Writer {
 }
 
 impl Log {
-    /// Handles the result of a write that only shortens a later scan. The log goes on, unless its disk has failed.
+    /// Appends go on without points, but their index entries stay in memory, and the next roll will fail. So the log counts as failing.
+    pub(in crate::log) fn report_point(&self, written: io::Result<()>) {
+        if let Err(error) = written {
+            self.point_failed(error);
+        }
+    }
+
+    fn point_failed(&self, error: io::Error) -> Unusable {
+        let error = self.log_dir().write_error("write of an index, a snapshot or the segment list", error);
+        self.note_not_written(Attempt::Point, &error);
+        error
+    }
+
+    /// Handles the result of a write that only saves space or a later scan. The log goes on, unless its disk has failed.
     pub(in crate::log) fn report_optional(&self, written: io::Result<()>) {
         let Err(error) = written else { return };
         let error = self.log_dir().write_error("index of a log", error);
@@ -122,14 +146,14 @@ impl Log {
 
         let mut list = self.lock_list();
         list.points.add(point.offset, log_dir.clock.elapsed());
-        if has_indexes && let Some(row) = &point.row {
-            self.append_row(&mut list, row)?;
-        }
+        let row = point.row.as_ref().filter(|_| has_indexes);
+        let appended = row.map_or(Ok(()), |row| self.append_row(&mut list, row));
         let shortened = self.shorten_list(&mut list);
         drop(list);
 
-        self.report_optional(shortened.and_then(|()| self.remove_outdated_snapshots()));
-        Ok(())
+        // Snapshots must not pile up while the list cannot be written.
+        self.report_optional(shortened.and(self.remove_outdated_snapshots()));
+        appended
     }
 
     /// Makes the `.txnindex` of a segment have the transactions that were aborted before `end`, durably. Without any there is no file.

@@ -96,7 +96,7 @@ impl Log {
         self.set_offsets(start.get(), new_end, recovery_point);
         self.recount();
         self.write_epochs()?;
-        self.report_optional(writer.write_point(self));
+        self.report_point(writer.write_point(self));
         info!(partition = %self.partition(), end = new_end, "log truncated");
         Ok(())
     }
@@ -152,7 +152,7 @@ impl Log {
 
     fn limit_checkpoint(&self, kind: Checkpoint, end: i64) -> Result<(), Unusable> {
         let partition = self.partition().clone();
-        self.log_dir().store_together(kind, move |offsets| {
+        self.log_dir().store(kind, move |offsets| {
             if offsets.get(&partition).is_some_and(|known| *known > end) {
                 offsets.insert(partition.clone(), end);
             }

@@ -49,6 +49,22 @@ fn recovery_after_a_power_failure_begins_at_a_point_that_housekeeping_has_synced
 }
 
 #[test]
+fn recovery_reads_no_segment_that_retention_has_just_deleted() {
+    let mut fixture = fixture();
+    let log = fixture.log(TopicConfig { retention_ms: Some(1000), ..dense() });
+    fill(&log, 50);
+    roll(&log);
+    fill(&log, 50);
+    log.update_high_watermark(at(100));
+    assert_eq!(log.apply_retention(NOW + 1060).wait_blocking().unwrap(), 1);
+    fixture.crash();
+
+    let deleted = fixture.file(&format!("{}.deleted", SegmentFile::Log.name(0)));
+    fs::File::options().write(true).truncate(true).open(deleted).unwrap();
+    assert_eq!(recovered(&mut fixture, dense()).log_start_offset(), at(50));
+}
+
+#[test]
 fn truncation_reads_no_batch_before_the_last_point_below_it() {
     let mut fixture = fixture();
     let log = fixture.log(dense());

@@ -2,6 +2,7 @@
 
 mod costs;
 mod crashes;
+mod failing;
 mod outdated;
 
 use std::fs;

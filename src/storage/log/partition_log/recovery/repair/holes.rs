@@ -13,6 +13,7 @@ use crate::log::format::offset;
 use crate::log::log_dir::offset_checkpoints::{Checkpoint, OffsetCheckpoints};
 use crate::log::partition_log::recovery::damage::{header_at, next_good_batch};
 use crate::log::producers::transactions::{AbortedTransaction, decode_index};
+use crate::log::segment::list::Rows;
 use crate::log::segment::listing::Listing;
 use crate::log::segment::scan::map_segment;
 use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
@@ -94,7 +95,8 @@ fn missing_first_segments(
         return Ok(None);
     }
 
-    let start = listing.log_start(volume, partition, recorded.log_start, recorded.is_compacted)?;
+    let start =
+        listing.log_start(volume, partition, &Rows::default(), recorded.log_start, recorded.is_compacted)?;
     if first <= start {
         return Ok(None);
     }
