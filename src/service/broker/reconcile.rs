@@ -19,6 +19,7 @@ use super::context::BrokerContext;
 use super::context::partitions::{PartitionId, Topic};
 use super::replicas::removal::{ReplicaRemover, Work, WorkDone};
 use crate::config::Dynamic;
+use crate::log::Unusable;
 use crate::metadata::image::{ClusterImage, ConfigEntity, PartitionImage, ReplicaEntry, TopicImage};
 use crate::replication::leader::Rules;
 use crate::replication::{Applied, OfflineReason, Partition};
@@ -147,7 +148,7 @@ impl Reconciler {
         let mut put = Vec::new();
         let not_opened = std::mem::take(&mut self.not_opened);
         let visited = (!defaults_changed && !all_changed).then(|| changed.union(&not_opened));
-        for topic in internal_first(image.topics_or_all(visited)) {
+        for topic in in_order_of_recovery(image.topics_or_all(visited)) {
             let before = self.seen.topics.get(&topic.id);
             if topic.deleting {
                 removed.push(topic.id);
@@ -357,10 +358,14 @@ impl Reconciler {
     }
 }
 
-/// Logs are recovered in the order in which they are opened, and the groups and transactions of all topics wait for the internal ones.
-fn internal_first<'i>(topics: impl Iterator<Item = &'i Arc<TopicImage>>) -> Vec<&'i Arc<TopicImage>> {
-    let (mut ordered, others): (Vec<_>, Vec<_>) = topics.partition(|topic| is_internal(topic.name.as_str()));
-    ordered.extend(others);
+/// Logs are recovered in the order in which they are opened. The groups and transactions of all topics wait for the internal ones, and no
+/// other broker can serve a topic with one replica meanwhile.
+fn in_order_of_recovery<'i>(topics: impl Iterator<Item = &'i Arc<TopicImage>>) -> Vec<&'i Arc<TopicImage>> {
+    let mut ordered: Vec<_> = topics.collect();
+    ordered.sort_by_cached_key(|topic| {
+        let is_replicated = topic.partitions.iter().all(|partition| partition.replicas.len() > 1);
+        (!is_internal(topic.name.as_str()), is_replicated)
+    });
     ordered
 }
 
@@ -396,12 +401,35 @@ fn begin_in_background(partition: &Arc<Partition>) {
     if let MaybeFuture::Pending(recovered) = partition.ready() {
         let name = partition.name().clone();
         task::spawn(async move {
-            // The log reports damage itself, and the replica is taken offline.
+            // The log reports damage itself, and the replica is taken offline. A closed log was deleted, or its broker stops.
             if let Err(cause) = recovered.await
                 && !cause.is_damage()
+                && !matches!(cause, Unusable::Closed)
             {
                 error!(partition = %name, %cause, "log cannot be recovered: the partition is offline on this broker");
             }
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::testing::topic_id;
+    use crate::types::{BrokerId, TopicName};
+
+    #[test]
+    fn internal_topics_are_recovered_first_and_replicated_ones_last() {
+        let topics = [("replicated", 3), ("alone", 1), ("__consumer_offsets", 3)].map(|(name, replicas)| {
+            let replicas = (0..replicas).map(BrokerId).collect();
+            let partitions =
+                vec![Arc::new(PartitionImage { replicas, ..PartitionImage::assigned(Vec::new()) })];
+            let name = TopicName::new(name).unwrap();
+            Arc::new(TopicImage { id: topic_id(1), name, mod_revision: 1, deleting: false, partitions })
+        });
+
+        let ordered = in_order_of_recovery(topics.iter());
+        let names: Vec<_> = ordered.iter().map(|topic| topic.name.as_str()).collect();
+        assert_eq!(names, ["__consumer_offsets", "alone", "replicated"]);
     }
 }
