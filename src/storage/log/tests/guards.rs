@@ -49,7 +49,7 @@ fn clean_shutdown_marker_is_not_written_before_the_logs_are_closed() {
         append_ok(&fixture.log(config()), batch(NOW, &[b"not synced"]));
         fixture.storage.settle();
         let marker = fixture.path().join(CLEAN_SHUTDOWN);
-        let closing_of_logs = block_threads(&fixture.storage, Work::Append);
+        let closing_of_logs = block_threads(&fixture.storage, Work::Close);
         let mut closing = fixture.dirs().close(None);
         assert_eq!((&mut closing).now_or_never(), None);
         // The last step of a shutdown runs on this thread.
