@@ -21,8 +21,10 @@ pub(in crate::log) const SYNC_THREADS: usize = 32;
 /// Kinds of work. They do not wait for each other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::log) enum Work {
-    /// Changes of a log, in order: appends that need the disk, opening, truncation.
+    /// Changes of a log, in order: appends that need the disk, and opening.
     Append,
+    /// The same for changes that sync or remove files. A hand-over truncates hundreds of logs at once, and appends must not wait for that.
+    Rewrite,
     /// The same for a log that is not recovered yet. A recovery may take minutes: recovered logs do not wait for it.
     Recover,
     /// Extending files ahead of time.
@@ -66,7 +68,7 @@ struct PoolConfig {
 }
 
 /// The pool for each kind of work, if `storage.threads` is `threads`.
-const fn pool_configs(threads: usize) -> [PoolConfig; 14] {
+const fn pool_configs(threads: usize) -> [PoolConfig; 15] {
     [
         PoolConfig { work: Work::Append, thread_name: "storage", threads },
         PoolConfig { work: Work::Recover, thread_name: "recover", threads },
@@ -75,6 +77,7 @@ const fn pool_configs(threads: usize) -> [PoolConfig; 14] {
         PoolConfig { work: Work::ReadAhead, thread_name: "read-ahead", threads },
         PoolConfig { work: Work::Index, thread_name: "index", threads },
         PoolConfig { work: Work::Sync, thread_name: "sync", threads: SYNC_THREADS },
+        PoolConfig { work: Work::Rewrite, thread_name: "rewrite", threads: SYNC_THREADS },
         PoolConfig { work: Work::Close, thread_name: "close", threads: SYNC_THREADS },
         PoolConfig { work: Work::Checkpoint, thread_name: "checkpoint", threads: 1 },
         // With two threads, one slow look-up does not delay all others.

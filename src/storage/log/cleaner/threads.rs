@@ -164,7 +164,7 @@ impl Control {
         log: &Arc<Log>,
         work: impl FnOnce(&Arc<Log>, &mut WriterState) -> T + Send + 'static,
     ) -> Result<T, Stopped> {
-        log.run_and_wait(Work::Append, work, &self.stop).ok_or(Stopped::Aborted)
+        log.run_and_wait(Work::Rewrite, work, &self.stop).ok_or(Stopped::Aborted)
     }
 
     /// Counts `bytes` of I/O, and waits as long as the configured rate requires.

@@ -275,9 +275,21 @@ impl Log {
         self.log_dir().storage.run(pool, move || log.drain(pool, state));
     }
 
-    /// The pool of threads for the next job, which is of this `kind`. An append to a log that is not recovered runs the recovery first.
+    /// The pool of threads for the next job, which is of this `kind`. A change of a log that is not recovered runs the recovery first.
     fn pool_for(&self, kind: Work) -> Work {
-        if kind == Work::Append && !self.is_recovered() { Work::Recover } else { kind }
+        match kind {
+            Work::Append | Work::Rewrite if !self.is_recovered() => Work::Recover,
+            // Each append may roll the segment, and logs of one topic reach `segment.ms` together.
+            Work::Append if self.roll_may_sync() => Work::Rewrite,
+            _ => kind,
+        }
+    }
+
+    /// A roll syncs only the `.txnindex`.
+    fn roll_may_sync(&self) -> bool {
+        let segments = self.segments_ref();
+        let active = segments.as_ref().and_then(|all| all.last());
+        active.is_some_and(|active| active.with_aborted(<[_]>::is_empty) == Some(false))
     }
 
     /// The number of queued jobs.
@@ -312,7 +324,7 @@ impl Log {
 
             let next_pool = self.pool_for(kind);
             if next_pool != Work::Append && next_pool != pool {
-                // Other logs need this thread: checks and recoveries run on their own threads.
+                // Other logs need this thread: slow kinds of work have their own.
                 queue.waiting.push_front(QueuedJob { kind, job });
                 drop(queue);
                 let storage = self.log_dir().storage.clone();

@@ -91,7 +91,10 @@ fn end_of_indexes(base: i64, map: &Map, offsets: &[OffsetEntry], times: &[TimeEn
 
     let largest = times.last().map(|entry| (entry.timestamp, base + i64::from(entry.relative_offset)));
     let end = SegmentEnd {
-        largest: largest.unwrap_or((-1, -1)),
+        // A power failure may have cut the time index.
+        largest: largest
+            .filter(|(timestamp, _)| *timestamp >= rest.end.largest.0)
+            .unwrap_or(rest.end.largest),
         last_time_entry: largest.map_or(-1, |(timestamp, _)| timestamp),
         index_entries: u32::try_from(offsets.len()).unwrap_or(u32::MAX),
         time_entries: u32::try_from(times.len()).unwrap_or(u32::MAX),

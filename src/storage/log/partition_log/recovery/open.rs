@@ -97,6 +97,13 @@ impl Opened {
         let is_empty = self.segments.is_empty() && self.writer.end.position == 0;
         is_empty || (self.has_row && log.lock_list().points.contains(self.writer.end.offset))
     }
+
+    /// Whether a clean close would add nothing to the files. Only synced records prove that the name of the active segment is synced.
+    fn is_as_closed(&self, log: &Log) -> bool {
+        let mut end = self.writer.end;
+        let is_synced = end.position > 0 && log.recovery_point().get() == end.offset;
+        is_synced && end.next_time_entry().is_none() && self.is_at_point(log)
+    }
 }
 
 /// Creates an empty log that begins at `base_offset`, in a new directory, and returns its writer.
@@ -208,9 +215,14 @@ fn recover(log: &Arc<Log>, accepts_damage: bool, has_readers: bool) -> Result<Op
         log.limit_checkpoints(end)?;
     }
     log.set_offsets(start, end, recovery_point);
-    log.note_names_changed();
     recovered.writer.producers =
         load_producers(log, &listing, &rows, &recovered.segments, &recovered.writer)?;
+
+    if recovered.is_as_closed(log) {
+        recovered.writer.note_unchanged();
+    } else {
+        log.note_names_changed();
+    }
     debug!(partition = %log.partition(), start, end, recovery_point, "log recovered");
     Ok(recovered)
 }

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use ketcd_base::warn;
 
 use crate::config::TopicConfig;
+use crate::log::background::io_threads::Work;
 use crate::log::error::{ReadError, Unusable};
 use crate::log::format::file_names::SegmentFile;
 use crate::log::log_dir::offset_checkpoints::Checkpoint;
@@ -27,7 +28,7 @@ impl Log {
 
     /// Deletes whole segments that the topic's retention no longer keeps, as of `now` on the wall clock. Returns how many.
     pub fn apply_retention(self: &Arc<Self>, now: Millis) -> MaybeFuture<Result<usize, Unusable>> {
-        self.submit(move |log, state| log.retain(state, now))
+        self.submit_as(Work::Rewrite, move |log, state| log.retain(state, now))
     }
 
     /// Deletes the records before `before`: the log start offset moves immediately, and the next retention check deletes whole segments.

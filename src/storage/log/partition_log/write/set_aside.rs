@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 
 use ketcd_base::warn;
 
+use crate::log::background::io_threads::Work;
 use crate::log::error::{FileError, Unusable};
 use crate::log::format::file_names::{DELETE_DIRECTORY_SUFFIX, SegmentFile, aside_directory_name};
 use crate::log::format::leader_epochs::Epochs;
@@ -43,7 +44,7 @@ impl Log {
     /// As [`Log::restart_at`], but keeps the old log as a stray: the leader was elected without its committed records, and this may be their
     /// last copy. An operator can make a topic of it.
     pub fn set_aside(self: &Arc<Self>, at: Offset) -> MaybeFuture<Result<(), Unusable>> {
-        self.submit(move |log, state| {
+        self.submit_as(Work::Rewrite, move |log, state| {
             log.rewrite(state, KEEP, |writer| log.restart_keeping_stray(writer, at))
         })
     }
@@ -56,7 +57,7 @@ impl Log {
         end: Offset,
         records: Diverged,
     ) -> MaybeFuture<Result<(), Unusable>> {
-        self.submit(move |log, state| log.truncate_or_keep(state, end, records))
+        self.submit_as(Work::Rewrite, move |log, state| log.truncate_or_keep(state, end, records))
     }
 
     fn truncate_or_keep(
@@ -93,7 +94,7 @@ impl Log {
         self: &Arc<Self>,
         election: LeaderEpoch,
     ) -> MaybeFuture<Result<(), Unusable>> {
-        self.submit(move |log, state| {
+        self.submit_as(Work::Rewrite, move |log, state| {
             let damaged = match state {
                 WriterState::Damaged(error) => match **error {
                     Unusable::Corrupt { segment, .. } => Some(segment),

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 
 use ketcd_base::info;
 
+use crate::log::background::io_threads::Work;
 use crate::log::error::{FileError, Unusable};
 use crate::log::format::file_names::SegmentFile;
 use crate::log::format::leader_epochs::Epochs;
@@ -109,7 +110,7 @@ impl Log {
         at: Offset,
         reason: RemovalReason,
     ) -> MaybeFuture<Result<(), Unusable>> {
-        self.submit(move |log, state| log.restart_now(state, at, reason))
+        self.submit_as(Work::Rewrite, move |log, state| log.restart_now(state, at, reason))
     }
 
     pub(in crate::log) fn restart_now(

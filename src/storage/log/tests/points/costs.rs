@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use super::*;
-use crate::log::AppendOptions;
 use crate::log::background::io_threads::Work;
 use crate::log::tests::compacting::transactions::{data, marker};
 use crate::log::tests::compacting::{files, roll};
+use crate::log::{AppendOptions, Diverged};
 use crate::types::LeaderEpoch;
 
 #[test]
@@ -131,6 +131,24 @@ fn log_that_was_only_read_opens_and_closes_without_a_write() {
 }
 
 #[test]
+fn recovered_log_closes_without_a_write_unless_it_had_changed() {
+    for new_batches in [0, 1] {
+        let mut fixture = fixture();
+        fill(&fixture.log(dense()), 50);
+        fixture.close();
+        fill(&recovered(&mut fixture, dense()), new_batches);
+        fixture.crash();
+
+        let log = recovered(&mut fixture, dense());
+        let faults = fixture.faults(0);
+        faults.set_steps_left(Some(100));
+        log.close_files().wait_blocking().unwrap();
+        assert_eq!(faults.steps_left() == 100, new_batches == 0);
+        assert_eq!(log.recovery_point(), at(50 + new_batches));
+    }
+}
+
+#[test]
 fn lookup_by_time_uses_no_index_of_a_skipped_segment() {
     let mut fixture = fixture();
     let rolling = TopicConfig { segment_bytes: 5000, ..dense() };
@@ -168,6 +186,32 @@ fn deletions_of_records_share_one_write_for_which_no_append_waits() {
     }
     let stored = fs::read_to_string(fixture.path().join("log-start-offset-checkpoint")).unwrap();
     assert_eq!(stored.lines().filter(|line| line.ends_with(" 1")).count(), 20);
+}
+
+#[test]
+fn changes_that_sync_files_leave_the_threads_of_appends_to_other_logs() {
+    let fixture = fixture();
+    let rolling = TopicConfig { segment_ms: 1000, retention_ms: Some(1000), ..config() };
+    let [truncated, rolled, expired, other] =
+        [0, 1, 2, 3].map(|partition| fixture.log_of("t", partition, rolling.clone()));
+    data(&rolled, 5, 0, &[("k", Some("aborted"))]);
+    marker(&rolled, 5, false);
+    fill(&truncated, 2);
+    fill(&expired, 2);
+    expired.update_high_watermark(at(2));
+
+    let held = block_threads(&fixture.storage, Work::Rewrite);
+    let truncation = truncated.truncate_diverged(at(1), Diverged::Uncommitted { epoch: LeaderEpoch(1) });
+    let roll = rolled.append(batch(NOW + 5000, &[b"late"]), LeaderEpoch(0), AppendOptions::default());
+    let retention = expired.apply_retention(NOW + 5000);
+    append_ok(&other, batch(NOW, &[b"meanwhile"]));
+    assert_eq!([&truncated, &rolled, &expired].map(|log| log.jobs()), [1; 3]);
+
+    drop(held);
+    truncation.wait_blocking().unwrap();
+    roll.wait_blocking().unwrap();
+    assert_eq!(retention.wait_blocking().unwrap(), 1);
+    assert_eq!((truncated.log_end_offset(), rolled.active_base()), (at(1), Some(2)));
 }
 
 #[test]
