@@ -60,6 +60,17 @@ fn loss_or_damage_of_any_file_beside_segments_causes_no_silent_gap() {
     }
 }
 
+#[test]
+fn flipped_bit_in_a_log_start_offset_hides_no_record() {
+    for bit in 0..8 {
+        let image = Image::new(Stop::Killed);
+        change(&image.path.join("log-start-offset-checkpoint"), |bytes| {
+            *bytes.iter_mut().rfind(|byte| byte.is_ascii_digit()).unwrap() ^= 1 << bit;
+        });
+        assert_eq!(image.judge(&format!("bit {bit}")), Ok(END));
+    }
+}
+
 mod long {
     use harness::Weight;
 

@@ -99,6 +99,9 @@ fn write(stop: Stop) -> Files {
     let dirs = open(directory.path()).unwrap();
     dirs.registered().unwrap();
     let log = open_log(&dirs).unwrap();
+    // Only then does a broker write the checksum of the log start offsets.
+    dirs.finish_loading();
+
     for offset in 0..END {
         if offset == UNSYNCED {
             log.update_high_watermark(at(offset));
