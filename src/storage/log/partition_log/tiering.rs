@@ -93,7 +93,7 @@ impl Log {
 
     /// Seals the active segment, unless it is empty.
     pub fn roll(self: &Arc<Self>) -> MaybeFuture<Result<(), Unusable>> {
-        self.submit(|log, state| log.writer(state)?.roll(log, &log.config()))
+        self.submit_as(Work::Rewrite, |log, state| log.writer(state)?.roll(log, &log.config()))
     }
 
     /// The file with the state of the producers at the end of a segment, unless it is missing or damaged.
@@ -119,7 +119,7 @@ impl Log {
             return MaybeFuture::Ready(Ok(()));
         };
         producers.forget_transactions();
-        self.submit(move |log, state| {
+        self.submit_as(Work::Rewrite, move |log, state| {
             let writer = log.writer(state)?;
             if (log.log_start_offset(), log.log_end_offset()) != (at, at) {
                 return Ok(());

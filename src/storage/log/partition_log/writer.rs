@@ -223,11 +223,7 @@ impl Writer {
         }
 
         let is_full = self.end.position as usize + size > config.segment_bytes as usize;
-        let age_ms = match self.end.first_timestamp {
-            Some(first) if first >= 0 => header.max_timestamp.saturating_sub(first),
-            _ => now.saturating_sub(self.created_ms),
-        };
-        let is_old = age_ms > config.roll_ms().saturating_sub(self.jitter_ms);
+        let is_old = self.is_old(header.max_timestamp, now, config);
         let index_bytes_max = config.segment_index_bytes as usize;
         let has_full_index = self.end.index_entries as usize >= index_bytes_max / index::OFFSET_ENTRY_BYTES
             || self.end.time_entries as usize >= index_bytes_max / index::TIME_ENTRY_BYTES;
@@ -235,6 +231,28 @@ impl Writer {
         let is_beyond_index = header.last_offset() - self.segment.base_offset() > i64::from(i32::MAX);
 
         is_full || is_old || has_full_index || is_beyond_index
+    }
+
+    /// Whether the active segment is too old for a batch with this `timestamp`.
+    fn is_old(&self, timestamp: Millis, now: Millis, config: &TopicConfig) -> bool {
+        let age_ms = match self.end.first_timestamp {
+            Some(first) if first >= 0 => timestamp.saturating_sub(first),
+            _ => now.saturating_sub(self.created_ms),
+        };
+        age_ms > config.roll_ms().saturating_sub(self.jitter_ms)
+    }
+
+    /// Whether the next append may roll a segment with aborted transactions. A roll syncs only their index.
+    pub fn may_roll_and_sync(&self, log: &Log) -> bool {
+        if self.segment.with_aborted(<[_]>::is_empty) != Some(false) {
+            return false;
+        }
+
+        let config = log.config_ref();
+        let now = log.log_dir().clock.latest_ms();
+        let is_nearly_full =
+            self.end.position.saturating_add(config.max_message_bytes) > config.segment_bytes;
+        is_nearly_full || self.is_old(now, now, &config)
     }
 
     /// Rolls or extends the active segment, if the batch does not fit. Waits for the disk then.

@@ -271,25 +271,18 @@ impl Log {
         drop(queue);
 
         let log = Arc::clone(self);
-        let pool = self.pool_for(kind);
+        let pool = self.pool_for(kind, &state);
         self.log_dir().storage.run(pool, move || log.drain(pool, state));
     }
 
     /// The pool of threads for the next job, which is of this `kind`. A change of a log that is not recovered runs the recovery first.
-    fn pool_for(&self, kind: Work) -> Work {
-        match kind {
-            Work::Append | Work::Rewrite if !self.is_recovered() => Work::Recover,
-            // Each append may roll the segment, and logs of one topic reach `segment.ms` together.
-            Work::Append if self.roll_may_sync() => Work::Rewrite,
+    fn pool_for(&self, kind: Work, state: &WriterState) -> Work {
+        match (kind, state) {
+            (Work::Append | Work::Rewrite, _) if !self.is_recovered() => Work::Recover,
+            // The logs of one topic reach `segment.ms` together.
+            (Work::Append, WriterState::Open(writer)) if writer.may_roll_and_sync(self) => Work::Rewrite,
             _ => kind,
         }
-    }
-
-    /// A roll syncs only the `.txnindex`.
-    fn roll_may_sync(&self) -> bool {
-        let segments = self.segments_ref();
-        let active = segments.as_ref().and_then(|all| all.last());
-        active.is_some_and(|active| active.with_aborted(<[_]>::is_empty) == Some(false))
     }
 
     /// The number of queued jobs.
@@ -322,7 +315,7 @@ impl Log {
                 return;
             };
 
-            let next_pool = self.pool_for(kind);
+            let next_pool = self.pool_for(kind, &state);
             if next_pool != Work::Append && next_pool != pool {
                 // Other logs need this thread: slow kinds of work have their own.
                 queue.waiting.push_front(QueuedJob { kind, job });

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::open;
+use crate::log::background::io_threads::Work;
 use crate::log::error::{AppendError, Unusable};
 use crate::log::format::empty::empty_batches;
 use crate::log::format::file_names::SegmentFile;
@@ -59,7 +60,7 @@ impl Log {
         self: &Arc<Self>,
         skip_to: Option<Offset>,
     ) -> MaybeFuture<Result<Option<Missing>, Unusable>> {
-        self.submit(move |log, state| {
+        self.submit_as(Work::Rewrite, move |log, state| {
             let known = match state {
                 WriterState::Damaged(error) => match **error {
                     Unusable::EndMissing { known, .. } => log.known_end().max(known.get()),
@@ -87,7 +88,7 @@ impl Log {
 
     /// Skips the offsets before `to` again, in `epoch`, after the log was restarted.
     pub fn skip_to(self: &Arc<Self>, to: Offset, epoch: LeaderEpoch) -> MaybeFuture<Result<(), Unusable>> {
-        self.submit(move |log, state| {
+        self.submit_as(Work::Rewrite, move |log, state| {
             let end = log.writer(state)?.end.offset;
             log.begin_epoch(epoch);
             log.skip(state, end, to.get())

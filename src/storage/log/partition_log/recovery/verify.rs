@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use ketcd_base::error;
 
+use crate::log::background::io_threads::Work;
 use crate::log::error::{ReadError, Unusable};
 use crate::log::format::offset;
 use crate::log::partition_log::Log;
@@ -53,7 +54,7 @@ impl Log {
 
     /// Removes the first damaged segment and everything after it, so that a follower fetches the records again. Returns the new end.
     pub fn cut_damage(self: &Arc<Self>) -> MaybeFuture<Result<Offset, Unusable>> {
-        self.submit(|log, state| {
+        self.submit_as(Work::Rewrite, |log, state| {
             log.writer(state)?;
             match log.damaged_records() {
                 None => Ok(log.log_end_offset()),
@@ -64,7 +65,7 @@ impl Log {
 
     /// Removes the segment that begins at `base`, and everything after it. Returns the new end.
     pub fn cut_from(self: &Arc<Self>, base: Offset) -> MaybeFuture<Result<Offset, Unusable>> {
-        self.submit(move |log, state| log.cut_from_now(state, base))
+        self.submit_as(Work::Rewrite, move |log, state| log.cut_from_now(state, base))
     }
 
     fn cut_from_now(self: &Arc<Self>, state: &mut WriterState, base: Offset) -> Result<Offset, Unusable> {

@@ -73,7 +73,7 @@ impl Writer {
         log.store_point(&files, &self.segment, &point)
     }
 
-    /// Writes a point after one has failed. Waits for the disk.
+    /// Writes a point after one has failed. Waits for the disk, and fails while a storage thread writes another.
     pub fn repeat_point(&mut self, log: &Log) -> Result<(), Unusable> {
         // ORDER: an earlier point that is written later would shorten the `.txnindex`.
         let Some(_job) = self.background_job.begin() else {
@@ -146,8 +146,10 @@ impl Log {
 
         let mut list = self.lock_list();
         list.points.add(point.offset, log_dir.clock.elapsed());
-        let row = point.row.as_ref().filter(|_| has_indexes);
-        let appended = row.map_or(Ok(()), |row| self.append_row(&mut list, row));
+        let appended = match &point.row {
+            Some(row) if has_indexes => self.append_row(&mut list, row),
+            _ => Ok(()),
+        };
         let shortened = self.shorten_list(&mut list);
         drop(list);
 

@@ -199,6 +199,7 @@ fn changes_that_sync_files_leave_the_threads_of_appends_to_other_logs() {
     fill(&truncated, 2);
     fill(&expired, 2);
     expired.update_high_watermark(at(2));
+    fixture.clock.advance(Duration::from_secs(5));
 
     let held = block_threads(&fixture.storage, Work::Rewrite);
     let truncation = truncated.truncate_diverged(at(1), Diverged::Uncommitted { epoch: LeaderEpoch(1) });
@@ -212,6 +213,19 @@ fn changes_that_sync_files_leave_the_threads_of_appends_to_other_logs() {
     roll.wait_blocking().unwrap();
     assert_eq!(retention.wait_blocking().unwrap(), 1);
     assert_eq!((truncated.log_end_offset(), rolled.active_base()), (at(1), Some(2)));
+}
+
+#[test]
+fn log_with_an_aborted_transaction_does_not_wait_for_truncations_of_others() {
+    let fixture = fixture();
+    let log = fixture.log(config());
+    data(&log, 5, 0, &[("k", Some("aborted"))]);
+    marker(&log, 5, false);
+    data(&log, 5, 1, &[("k", Some("committed"))]);
+
+    let _held = block_threads(&fixture.storage, Work::Rewrite);
+    marker(&log, 5, true);
+    assert_eq!(log.log_end_offset(), at(4));
 }
 
 #[test]

@@ -37,6 +37,18 @@ fn log_without_a_list_gets_one_when_it_opens() {
 }
 
 #[test]
+fn short_time_index_without_a_list_does_not_hide_the_newest_records() {
+    let mut fixture = fixture();
+    fill(&fixture.log(dense()), 50);
+    fixture.close();
+    fs::remove_file(fixture.file(SEGMENT_LIST)).unwrap();
+    let index = fs::File::options().write(true).open(fixture.file(&SegmentFile::TimeIndex.name(0))).unwrap();
+    index.set_len(120).unwrap();
+
+    assert_eq!(offset_at_time(&recovered(&mut fixture, dense()), NOW + 40), Some(40));
+}
+
+#[test]
 fn damage_before_a_point_is_not_truncated_and_the_scrub_finds_it() {
     let mut fixture = fixture();
     fill(&fixture.log(dense()), 50);
