@@ -143,8 +143,10 @@ steps: build-needs
 	@KETCD_STEPS=1 $(TEST) crash_points
 	@$(MAKE) unit CRATE=storage ONLY=log::tests
 
-# Test damaged data directories: a new seed, TIMES=n (40) times as many random cases, and every pair of files.
-torture: build-needs
+# Test damaged data directories: a new seed, TIMES=n (40) times as many random cases, every pair of files, and the tables of single faults.
+torture: build-needs etcd
+	@$(MAKE) unit CRATE=storage ONLY=one_fault
+	KETCD_TORTURE=1 $(CARGO) test --locked --test system -- bad_replica::
 	@$(NEW_SEED); \
 	KETCD_TORTURE=$${TIMES:-40} $(CARGO) test --locked --release -p ketcd --test integration torture::
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::admin::configs::Resource;
 use super::admin::topic_name;
 use super::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use super::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+use super::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use super::messages::{
     ApiVersionsRequest, BrokerId, DescribeConfigsRequest, ListGroupsRequest, ListOffsetsRequest,
     MetadataRequest, OffsetFetchRequest,
@@ -137,33 +137,31 @@ impl BrokerConn {
         self.exchange(apis::name(request.api_key), &frame, limit).await
     }
 
-    /// The largest offset that any group of this coordinator committed for a partition, 0 if there is none. `None`
-    /// while the coordinator loads its groups.
-    pub async fn largest_committed(
-        &mut self,
-        topic: &str,
-        partition: i32,
-    ) -> Result<Option<i64>, ClientError> {
+    /// The largest offset that any group of this coordinator committed, by topic and partition. `None` while the coordinator loads its
+    /// groups.
+    pub async fn largest_committed(&mut self) -> Result<Option<BTreeMap<(String, i32), i64>>, ClientError> {
+        const GROUPS_IN_REQUEST: usize = 100;
+
         let listed = self.call(&ListGroupsRequest::default()).await?;
         if listed.error_code != 0 {
             return Ok(None);
         }
-        let topics = OffsetFetchRequestTopics::default()
-            .with_name(topic_name(topic))
-            .with_partition_indexes(vec![partition]);
-        let groups = listed.groups.into_iter().map(|group| {
-            OffsetFetchRequestGroup::default()
-                .with_group_id(group.group_id)
-                .with_topics(Some(vec![topics.clone()]))
-        });
-        let request = OffsetFetchRequest::default().with_groups(groups.collect());
-        if request.groups.is_empty() {
-            return Ok(Some(0));
+
+        let mut largest = BTreeMap::new();
+        for groups in listed.groups.chunks(GROUPS_IN_REQUEST) {
+            let all_topics = OffsetFetchRequestGroup::default().with_topics(None);
+            let groups = groups.iter().map(|group| all_topics.clone().with_group_id(group.group_id.clone()));
+            let request = OffsetFetchRequest::default().with_groups(groups.collect());
+
+            for topic in self.call(&request).await?.groups.iter().flat_map(|group| &group.topics) {
+                for partition in &topic.partitions {
+                    let known =
+                        largest.entry((topic.name.to_string(), partition.partition_index)).or_default();
+                    *known = partition.committed_offset.max(*known);
+                }
+            }
         }
-        let response = self.call(&request).await?;
-        let topics = response.groups.iter().flat_map(|group| &group.topics);
-        let offsets = topics.flat_map(|topic| &topic.partitions).map(|partition| partition.committed_offset);
-        Ok(Some(offsets.fold(0, i64::max)))
+        Ok(Some(largest))
     }
 
     /// The share groups of this coordinator; none while it loads its groups.

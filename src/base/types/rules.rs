@@ -87,6 +87,8 @@
 //! - **F7** After a newer leader epoch was seen, nothing of an older one is sent or accepted.
 //! - **F8** A follower that is out of range starts at the leader's log start only if that is above its own LEO, or if its own log has no
 //!   records and begins later; else it truncates by epoch. A leader takes no replica into the ISR that lacks the beginning of its log.
+//! - **F9** A follower that may have missed a tombstone or marker which compaction has removed copies the log again. The leader keeps them
+//!   for a follower that is copying.
 //!
 //! - **B1** The marker of a clean shutdown is written after all other data is on the disk, and its removal is synced before the next
 //!   process writes.
@@ -152,9 +154,9 @@
 //! - **S6** Indexes, snapshots and checkpoints can be rebuilt from the log. A damaged one is treated as missing.
 //! - **S7** The synced part of a log is known. What a crash may have left incomplete is checked batch by batch at the start, and
 //!   truncated at the first incomplete batch.
-//! - **S8** The checksum of a batch does not cover offsets, lengths and epochs: they are compared with the neighbouring batches.
-//! - **S9** Damage below the HW is not truncated: the replica gives up its leadership and fetches the records from another one. The last
-//!   copy stays offline until an operator decides.
+//! - **S8** The checksum of a batch does not cover offsets, lengths and epochs: they are compared with the neighbouring batches, and the list.
+//! - **S9** Damage below the HW is not truncated before another replica leads, and has shown that it can serve all that is cut. What no replica
+//!   has is reported until an operator gives it up. An only replica uses no lost offset again.
 //! - **S10** A directory is synced after files in it were created, renamed or deleted. A deletion renames first.
 //! - **S11** Compaction replaces segments in steps, and the next start can continue after each of them (KAFKA-6264).
 //! - **S12** A nearly full disk refuses records of clients, and can still be read.

@@ -3,14 +3,16 @@
 //!
 //! Each commit is one redb transaction with `Durability::Immediate`: one sync, and the data is on disk when the commit
 //! returns. redb's one-phase commit, in which checksums identify the complete commit slot after a crash, is sufficient
-//! because only this process writes the file. After a crash, opening the file reads all of it; the bounded history
+//! because only this process writes the file. Opening the file verifies all of it; the bounded history
 //! keeps that short. Without `fsync` a commit only reaches the page cache: it survives the end of the process, but not
 //! a crash of the machine.
 
+use std::io::ErrorKind;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use redb::{Builder, Database, ReadableDatabase, ReadableTable, TableDefinition};
+use redb::{Builder, Database, ReadableDatabase, ReadableTable, StorageError, TableDefinition};
 
 use super::backend::Backend;
 use super::mvcc::Revision;
@@ -62,13 +64,13 @@ pub enum FileError {
         /// The format version in the file.
         found: i64,
     },
-    /// A change in the file cannot be decoded.
-    #[error("{path} is damaged at revision {revision}")]
-    Damaged {
-        path: PathBuf,
-        /// The revision of the change.
-        revision: u64,
-    },
+    /// Its checksums or its contents are wrong.
+    #[error(
+        "{path} is damaged: {cause}. Move it away, and restore it from the copy in the broker's first log directory: \
+         ketcd meta restore {data} --data {data} --yes",
+        data = path.parent().unwrap_or(path).display()
+    )]
+    Damaged { path: PathBuf, cause: String },
     /// An error of redb or the operating system.
     #[error("{path}")]
     Database { path: PathBuf, source: Box<redb::Error> },
@@ -84,15 +86,16 @@ pub struct File {
 impl File {
     /// Opens or creates the file. Its directory must exist.
     /// # Cost
-    /// Creating costs a few writes and syncs. Opening costs one sync and reads a few pages, or the whole file after a
-    /// crash.
+    /// Creating costs a few writes and syncs. Opening reads the whole file.
     pub fn open(path: &Path, fsync: bool) -> Result<(Self, Identity), FileError> {
         Self::open_backend(path, Backend::open(path, fsync).map_err(|error| cannot_open(path, error))?)
     }
 
     fn open_backend(path: &Path, backend: Backend) -> Result<(Self, Identity), FileError> {
-        let created = Builder::new().set_cache_size(CACHE_BYTES).create_with_backend(backend.clone());
-        let database = created.map_err(|error| cannot_open(path, error))?;
+        // redb reads some pages before it verifies them, and panics if they are damaged.
+        let opened = catch_unwind(AssertUnwindSafe(|| open_and_verify(&backend)));
+        let opened = opened.map_err(|_| damaged(path, "its pages cannot be read"))?;
+        let database = opened.map_err(|error| cannot_open(path, error))?;
         let file = Self { database, backend, path: path.to_owned() };
         let identity = match file.read_identity() {
             Ok(Some((FORMAT_VERSION, identity))) => identity,
@@ -158,9 +161,8 @@ impl File {
 
     /// Reads all records in replay order: the compaction, the leases, the changes.
     pub fn load(&self, mut replay: impl FnMut(Record)) -> Result<(), FileError> {
-        let damaged = self.read_records(&mut replay).map_err(|source| self.error(source))?;
-        match damaged {
-            Some(revision) => Err(FileError::Damaged { path: self.path.clone(), revision }),
+        match self.read_records(&mut replay).map_err(|source| self.error(source))? {
+            Some(revision) => Err(damaged(&self.path, &format!("revision {revision} cannot be decoded"))),
             None => Ok(()),
         }
     }
@@ -229,9 +231,31 @@ impl File {
     }
 }
 
+/// redb itself verifies its checksums only after a crash.
+fn open_and_verify(backend: &Backend) -> Result<Database, redb::DatabaseError> {
+    let is_new = backend.size_bytes() == 0;
+    let mut database = Builder::new().set_cache_size(CACHE_BYTES).create_with_backend(backend.clone())?;
+    if !is_new {
+        database.check_integrity()?;
+    }
+    Ok(database)
+}
+
+fn damaged(path: &Path, cause: &str) -> FileError {
+    FileError::Damaged { path: path.to_owned(), cause: cause.to_owned() }
+}
+
 fn cannot_open(path: &Path, error: redb::DatabaseError) -> FileError {
     match error {
         redb::DatabaseError::DatabaseAlreadyOpen => FileError::InUse { path: path.to_owned() },
+        redb::DatabaseError::Storage(StorageError::Corrupted(cause)) => damaged(path, &cause),
+        redb::DatabaseError::Storage(StorageError::Io(error))
+            if matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof) =>
+        {
+            damaged(path, &error.to_string())
+        }
+        // No version of ketcd has written an older format.
+        redb::DatabaseError::UpgradeRequired(_) => damaged(path, "its header is wrong"),
         other => FileError::Database { path: path.to_owned(), source: Box::new(other.into()) },
     }
 }
@@ -284,6 +308,36 @@ mod tests {
     }
 
     #[test]
+    fn flipped_bit_or_cut_after_a_clean_close_changes_nothing_or_names_the_restore() {
+        let folder = support::directory_in_memory();
+        let path = folder.path().join("store");
+        run(&path, 1_000_000);
+        let intact = std::fs::read(&path).unwrap();
+
+        let used = (0..intact.len()).filter(|at| ![0, 0xff].contains(&intact[*at]));
+        let flipped = used.step_by(7).map(|at| {
+            let mut bytes = intact.clone();
+            bytes[at] ^= 1 << (at % 8);
+            bytes
+        });
+        for (case, bytes) in
+            flipped.chain([100, intact.len() / 2].map(|end| intact[..end].to_vec())).enumerate()
+        {
+            std::fs::write(&path, bytes).unwrap();
+            let mut leases = Vec::new();
+            let collect = |record| {
+                if let Record::Granted { id, ttl } = record {
+                    leases.push((id, ttl));
+                }
+            };
+            match File::open(&path, false).and_then(|(file, _)| file.load(collect)) {
+                Ok(()) => assert_eq!(leases, [(0, 9), (1, 9), (2, 9), (3, 9)], "case {case}"),
+                Err(error) => assert!(error.to_string().contains("meta restore"), "case {case}: {error:?}"),
+            }
+        }
+    }
+
+    #[test]
     fn only_a_file_without_any_data_is_created_again() {
         let folder = support::directory();
         let path = folder.path().join("store");
@@ -291,7 +345,7 @@ mod tests {
         let mut damaged = std::fs::read(&path).unwrap();
         damaged[..4096].fill(0);
         std::fs::write(&path, &damaged).unwrap();
-        assert!(matches!(File::open(&path, false), Err(FileError::Database { .. })));
+        assert!(matches!(File::open(&path, false), Err(FileError::Damaged { .. })));
         assert_eq!(std::fs::read(&path).unwrap(), damaged, "it is unchanged");
     }
 }

@@ -61,7 +61,7 @@ use self::fetch::Fetches;
 use self::metadata::response_cache::MetadataResponseCache;
 use self::metadata::{last_address, remote_backup};
 use self::peers::Peers;
-use self::replicas::{Replicas, failed_disks, isr, repair};
+use self::replicas::{Replicas, damage, failed_disks, isr};
 use self::reports::{Reports, status};
 use self::share::ShareGroups;
 use self::strays::StrayLogs;
@@ -162,7 +162,7 @@ impl Broker {
             links::deposed::run(self.cx.clone(), self.peers.clone(), isr_checks, stop.clone()),
         );
         task::spawn_tracked(tasks, isr::run(self.replicas.clone(), stop.clone()));
-        task::spawn_tracked(tasks, repair::run(self.cx.clone(), stop.clone()));
+        task::spawn_tracked(tasks, damage::run(self.replicas.clone(), stop.clone()));
         task::spawn_tracked(tasks, failed_disks::run(self.cx.clone(), stop.clone()));
         task::spawn_tracked(tasks, status::run(self.reports.clone(), stop.clone()));
         task::spawn_tracked(tasks, last_address::run(self.cx.clone(), stop.clone()));

@@ -16,7 +16,7 @@ use super::fetch::Fetches;
 use super::fetch::read::Reader;
 use super::fetch::session::FetchPartition;
 use super::fetch::{Content, FetchParams, Fetched, PartitionData};
-use super::replicas::repair::repair;
+use super::replicas::damage::repair::cut_and_rejoin;
 use crate::config::{self, LoadOptions, Mode, TopicConfig};
 use crate::embedded_etcd::{EmbeddedEtcd, EmbeddedOptions};
 use crate::log::testing::{Fixture, NOW, append_ok, at, batch};
@@ -169,10 +169,10 @@ fn damaged_records_are_not_truncated_while_the_replica_is_in_the_record() {
         let log = partition.log();
         let options = ReadOptions { max_bytes: 1_000, min_one_batch: true, end: at(3), cursor: None };
         assert!(log.read(at(1), options).wait_blocking().is_err());
-        let damaged = log.damaged_records().unwrap();
+        let from = log.start_of_repair().unwrap();
 
         let _timers = broker.runtime.enter();
-        let repaired = repair(&broker.cx, &partition, &damaged).now_or_never();
+        let repaired = cut_and_rejoin(&broker.cx, &partition, from, BrokerId(2)).now_or_never();
         fixture.storage.settle();
         assert_eq!(log.log_end_offset(), at(3), "the record after the damage is committed");
         assert_eq!(

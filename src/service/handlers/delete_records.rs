@@ -1,6 +1,7 @@
 //! DeleteRecords (key 21), v0-2. Moves the log start offset; -1 means up to the high watermark (KIP-107). Responds when all live replicas
 //! have moved theirs: otherwise the records could return with a new leader.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -36,7 +37,7 @@ impl AsyncApi for DeleteRecordsRequest {
                     DeleteRecordsPartitionResult::default().with_partition_index(asked.partition_index);
                 match delete(&context.broker, &access, &topic.name, asked, timeout, &context.who()).await {
                     Ok(low_watermark) => result.with_low_watermark(low_watermark.get()),
-                    Err(error) => result.with_low_watermark(-1).with_error_code(error.code.code()),
+                    Err(error) => refusal(result, asked, &error),
                 }
             });
             DeleteRecordsTopicResult::default()
@@ -45,6 +46,18 @@ impl AsyncApi for DeleteRecordsRequest {
         });
         DeleteRecordsResponse::default().with_topics(join_all(topics).await)
     }
+}
+
+fn refusal(
+    mut result: DeleteRecordsPartitionResult,
+    asked: &DeleteRecordsPartition,
+    error: &ApiError,
+) -> DeleteRecordsPartitionResult {
+    // Kafka's response has no field for a message.
+    if asked.unknown_tagged_fields.contains_key(&UNREADABLE_TAG) {
+        result.unknown_tagged_fields.extend(error.text().map(|text| (UNREADABLE_TAG, text.into_bytes())));
+    }
+    result.with_low_watermark(-1).with_error_code(error.code.code())
 }
 
 async fn delete(
@@ -57,17 +70,19 @@ async fn delete(
 ) -> Result<Offset, ApiError> {
     access.topic(Operation::Delete, topic)?;
     let partition = broker.cx.replica(topic, asked.partition_index)?;
+    if asked.offset == UNREADABLE_OFFSET
+        && let Some(offsets) = asked.unknown_tagged_fields.get(&UNREADABLE_TAG)
+    {
+        let given_up =
+            tokio::time::timeout(timeout, give_up_unreadable(broker, &partition, offsets, who)).await;
+        return given_up.map_err(|_| ErrorCode::RequestTimedOut)?;
+    }
+
     if is_internal(topic) {
         let message = "records of an internal topic cannot be deleted";
         return Err(ApiError::new(ErrorCode::InvalidTopicException, message));
     }
     partition.check_leader(None)?;
-    if asked.offset == UNREADABLE_OFFSET
-        && let Some(offsets) = asked.unknown_tagged_fields.get(&UNREADABLE_TAG)
-    {
-        let given_up = tokio::time::timeout(timeout, give_up_unreadable(&partition, offsets, who)).await;
-        return given_up.map_err(|_| ErrorCode::RequestTimedOut)?;
-    }
 
     let log = partition.log();
     if !log.config().cleanup_delete {
@@ -95,10 +110,18 @@ async fn delete(
 }
 
 /// It does not wait for the role, which may itself wait for a manifest that is lost.
-async fn give_up_unreadable(partition: &Partition, offsets: &[u8], who: &str) -> Result<Offset, ApiError> {
-    let offsets = serde_json::from_slice(offsets).map_err(|_| ErrorCode::InvalidRequest)?;
-    let tier = partition.tier_leader()?.ok_or(ErrorCode::OffsetOutOfRange)?;
+async fn give_up_unreadable(
+    broker: &Broker,
+    partition: &Partition,
+    offsets: &[u8],
+    who: &str,
+) -> Result<Offset, ApiError> {
+    let offsets: Range<Offset> = serde_json::from_slice(offsets).map_err(|_| ErrorCode::InvalidRequest)?;
+    if broker.replicas.give_up(partition, &(offsets.start.get()..offsets.end.get()), who).await? {
+        return Ok(partition.start_or_zero());
+    }
 
+    let tier = partition.tier_leader()?.ok_or(ErrorCode::OffsetOutOfRange)?;
     match tier.give_up(offsets, who).await {
         Ok(()) => Ok(partition.start_or_zero()),
         Err(TierError::NothingToGiveUp) => Err(ErrorCode::OffsetOutOfRange.into()),

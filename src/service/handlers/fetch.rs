@@ -311,6 +311,12 @@ impl<'a> ResponseBuilder<'a> {
                 if let Some(transactions) = &mut partition.aborted_transactions {
                     transactions.extend(records.aborted.iter().map(aborted_transaction));
                 }
+
+                let log = records.partition.log();
+                if let Some(copy) = records.copy.filter(|copy| copy.offset < log.removed_end()) {
+                    partition.removed_end = log.removed_end().get();
+                    partition.has_missed_removals = log.has_missed_removals(copy);
+                }
             }
         }
     }

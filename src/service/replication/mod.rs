@@ -14,6 +14,7 @@ pub mod deposed;
 pub mod election;
 pub mod fetch_waiter;
 pub mod follower;
+pub mod holes;
 pub mod isr_checks;
 pub mod leader;
 pub mod links;

@@ -1,6 +1,7 @@
 //! Errors of logs, one enum per operation. `broker/errors.rs` maps them to Kafka's error codes.
 
 use std::io;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -35,6 +36,8 @@ pub enum Unusable {
         segment: Offset,
         /// The position in its file.
         position: u32,
+        /// The offsets of its first hole.
+        offsets: Box<Range<i64>>,
         reason: Arc<str>,
     },
     /// A file could not be opened, created, read or mapped although the directory works, for example because of too many files or

@@ -1,6 +1,7 @@
 //! Three brokers and one etcd: which replica leads when a broker dies, freezes, stops or drains.
 
 mod adoption;
+mod bad_replica;
 mod brokers;
 mod clients;
 mod controlled_shutdown;

@@ -6,6 +6,7 @@
 
 mod cleanup;
 pub mod disk;
+mod file_fault;
 mod ports;
 mod random;
 mod skip;
@@ -15,6 +16,7 @@ mod wait;
 use std::path::PathBuf;
 
 pub use cleanup::{command, directory, directory_in_memory, process_group};
+pub use file_fault::FileFault;
 pub use ports::Ports;
 pub use random::{Random, property, seed};
 pub use skip::skip;

@@ -7,6 +7,7 @@ mod problems;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::marker::PhantomData;
+use std::ops::Range;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -73,6 +74,10 @@ pub const LINK: Report<LinkReport> = Report::new("ketcd.link.");
 /// The argument is an array of topic ids with partition indexes. Those of their logs that can be compared now. Earlier versions lack this
 /// entry.
 pub const LOGS: Report<Vec<RestoredLog>> = Report::new("ketcd.logs.");
+/// The response to the [`HolesQuestion`] in the argument; `None` while that log is not open. Earlier versions lack this entry.
+pub const HOLES: Report<Option<ReplicaHoles>> = Report::new("ketcd.holes.");
+/// What an operator can give up on the broker, with [`UNREADABLE_TAG`]. Earlier versions lack this entry.
+pub const LOSSES: Report<Vec<LostRange>> = Report::new("ketcd.losses");
 /// The last removals of records from the partition whose name is the argument. Earlier versions lack this entry.
 pub const REMOVALS: Report<Vec<RemovalReport>> = Report::new("ketcd.removals.");
 /// The tiers of those partitions of a topic that the broker leads. Earlier versions lack this entry.
@@ -81,7 +86,7 @@ pub const TIERS: Report<Vec<TierReport>> = Report::new("ketcd.tiers");
 pub const WHY: Report<PartitionReport> = Report::new("ketcd.why.");
 
 /// A tagged field of a partition in DeleteRecords, with a range of offsets in JSON: only its unreadable records are deleted. The offset
-/// of such a request is [`UNREADABLE_OFFSET`].
+/// of such a request is [`UNREADABLE_OFFSET`]. In the response, the field has the reason for a refusal.
 pub const UNREADABLE_TAG: i32 = 10_000;
 /// Brokers that do not know [`UNREADABLE_TAG`] refuse this offset.
 pub const UNREADABLE_OFFSET: i64 = -2;
@@ -140,6 +145,44 @@ pub struct LinkReport {
     /// Its wall clock.
     #[serde(default)]
     pub now_ms: Option<Millis>,
+}
+
+/// A replica asks another for its holes, and to check some of its offsets.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HolesQuestion {
+    pub asker: BrokerId,
+    pub topic_id: TopicId,
+    pub partition: i32,
+    pub offsets: Range<i64>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaHoles {
+    /// From the first segment that has a file to the end of the log.
+    pub with_files: Range<i64>,
+    /// The offsets that it is known not to serve, in order.
+    pub holes: Vec<Range<i64>>,
+    /// It has read all offsets of the question, and it is the asker's turn to cut its log.
+    pub is_checked: bool,
+}
+
+impl ReplicaHoles {
+    /// A hole without offsets stops readers too.
+    pub fn has_hole_in(&self, offsets: &Range<i64>) -> bool {
+        self.holes
+            .iter()
+            .any(|hole| hole.start == offsets.start || (hole.start < offsets.end && offsets.start < hole.end))
+    }
+}
+
+/// Offsets of a partition with lost or damaged records; none if their number is unknown.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LostRange {
+    pub topic: TopicName,
+    pub partition: i32,
+    pub offsets: Range<i64>,
+    /// Consumers stop there. Otherwise they skip the offsets already.
+    pub is_damaged: bool,
 }
 
 /// The two tiers of a partition, as of its leader's last round.

@@ -56,6 +56,10 @@ message! {
         pub diverging_epoch: EpochEndOffset [12+, tag 0],
         /// The leader, if this broker is not the leader.
         pub current_leader: CurrentLeader [12+, tag 1],
+        /// ketcd only: for a follower that fetches before it, the offset after the last tombstone or marker that compaction has removed.
+        pub removed_end: i64 [12+, tag 10000],
+        /// ketcd only: the follower may lack one of those for its records, and must not append these.
+        pub has_missed_removals: bool [12+, tag 10001],
     }
 
     #[derive(Copy)]

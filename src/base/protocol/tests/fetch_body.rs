@@ -109,6 +109,7 @@ prop_compose! {
             diverging_epoch: EpochEndOffset { epoch: diverging.0, end_offset: diverging.1 },
             current_leader: CurrentLeader { leader_id: leader.0, leader_epoch: leader.1 },
             records: records.into(),
+ ..FetchedPartition::default()
         }
     }
 }

@@ -24,6 +24,6 @@ fn for_each_batch(path: &Path, mut visit: impl FnMut(&SegmentBatch) -> Outcome) 
 }
 
 /// The base offset in a file's name.
-fn base_offset(path: &Path) -> Option<i64> {
+pub fn base_offset(path: &Path) -> Option<i64> {
     path.file_stem()?.to_str()?.parse().ok().filter(|offset| *offset >= 0)
 }

@@ -196,7 +196,7 @@ pub(super) fn compared_log(partition: &Arc<Partition>) -> Option<ComparedLog> {
         return None;
     }
 
-    let damaged = log.damaged_records().map(|damaged| damaged.from);
+    let damaged = log.holes().first().and_then(|hole| Offset::new(hole.offsets.start));
     let leader_epoch = match damaged {
         Some(from) => Offset::new(from.get() - 1).and_then(|last| log.epoch_of(last)),
         None => log.latest_epoch(),

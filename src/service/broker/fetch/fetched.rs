@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::session::{FetchPartition, ResumeAt};
 use crate::broker::errors::of_partition;
-use crate::log::{AbortedTransaction, Read, ReadError};
+use crate::log::{AbortedTransaction, FollowerFetch, Read, ReadError};
 use crate::protocol::error::ErrorCode;
 use crate::replication::{Partition, PartitionError};
 use crate::types::{BrokerId, LeaderEpoch, Offset};
@@ -62,6 +62,8 @@ pub struct Records {
     pub end: Offset,
     /// This broker served the read as a follower.
     pub is_from_follower: bool,
+    /// Set if a follower reads committed records, which compaction may have changed (rule F9).
+    pub copy: Option<FollowerFetch>,
 }
 
 impl Records {

@@ -19,7 +19,7 @@ use super::{FetchParams, Fetches};
 use crate::broker::auth::permissions::Permissions;
 use crate::broker::context::BrokerContext;
 use crate::broker::context::partitions::{Topic, TopicTable};
-use crate::log::{AbortedTransaction, Read, ReadOptions};
+use crate::log::{AbortedTransaction, FollowerFetch, Read, ReadOptions};
 use crate::protocol::error::ErrorCode;
 use crate::replication::fetch_waiter::{FetchWaiter, PartitionKey, TopicKey};
 use crate::replication::follower::{self, FetchPosition};
@@ -349,6 +349,7 @@ impl<'a> Reader<'a> {
         Range { start: from, end }: Range<Offset>,
         source: Source,
     ) -> Result<Content, FetchError> {
+        let copy = self.note_copy(partition, from);
         let without_records = if from < end { Content::LeftOut } else { Content::Nothing };
         let remaining = self.params.max_bytes.saturating_sub(self.total_bytes);
         if self.total_bytes > 0 && remaining == 0 {
@@ -389,12 +390,30 @@ impl<'a> Reader<'a> {
 
         self.total_bytes += read.size_bytes;
         let is_from_follower = source != Source::Leader;
-        let records =
-            Box::new(Records { partition: Arc::clone(partition), read, aborted, end, is_from_follower });
+        let records = Box::new(Records {
+            partition: Arc::clone(partition),
+            read,
+            aborted,
+            end,
+            is_from_follower,
+            copy,
+        });
         if records.is_cut() {
             self.read_ahead(&records);
         }
         Ok(Content::Records(records))
+    }
+
+    /// Tells the log how far a follower is that lacks committed records (rule F9).
+    fn note_copy(&self, partition: &Partition, from: Offset) -> Option<FollowerFetch> {
+        let follower = self.params.follower?.id;
+        if from >= partition.log().high_watermark() {
+            return None;
+        }
+
+        let fetch = FollowerFetch { follower, offset: from, leader_epoch: partition.role().epoch() };
+        partition.log().note_fetch(fetch);
+        Some(fetch)
     }
 
     /// Prepares the next fetches of a reader that is behind, with its part of the page cache.

@@ -24,6 +24,10 @@ pub enum FetchFailure {
     Local(#[from] PartitionError),
     #[error("invalid response from the leader: {0}")]
     InvalidResponse(&'static str),
+    #[error(
+        "the leader has removed tombstones or transaction markers that this replica lacks: it copies the log again"
+    )]
+    MissedRemovals,
     /// The leader lacks records that were committed.
     #[error(
         "the leader of epoch {epoch} has the log end at {to}, below the high watermark {high_watermark} known here, \
@@ -91,6 +95,18 @@ pub fn apply(
     };
     if !follower_state.in_sync && has_unchecked_end(partition, log_start) {
         return restart(partition, follower_state.epoch, log_start);
+    }
+
+    if response.has_missed_removals {
+        partition.note_missed_removals();
+        return failed(FetchFailure::MissedRemovals);
+    }
+    if let Some(end) = Offset::new(response.removed_end).filter(|end| *end > Offset::ZERO)
+        && end > partition.log().removed_end()
+    {
+        // The next fetch gets the records again.
+        let raised = partition.follow(follower_state.epoch, |log| log.raise_removed_end(end));
+        return raised.map(|done| done.map_err(FetchFailure::from));
     }
 
     let this = Arc::clone(partition);

@@ -1,16 +1,22 @@
 //! The lifecycle of this broker's replicas: ISR changes, failed disks, repairs and removal.
 
+mod committed;
+pub mod damage;
 pub mod failed_disks;
 pub(super) mod full_followers;
 pub mod isr;
 mod links;
 mod offline;
 pub mod removal;
-pub mod repair;
 pub(super) mod set_aside;
 
 use std::sync::Arc;
 
+use parking_lot::Mutex;
+
+use self::committed::Collection;
+use self::damage::checks::LogChecks;
+use self::damage::reported::Reported;
 use super::context::BrokerContext;
 use super::coordinators::Coordinators;
 use super::election::Elections;
@@ -30,6 +36,9 @@ pub struct Replicas {
     /// Partitions whose ISR must be checked.
     pub(super) isr_checks: Arc<IsrCheckQueue>,
     pub fetchers: Fetchers,
+    log_checks: LogChecks,
+    reported: Reported,
+    collection: Mutex<Option<Collection>>,
 }
 
 impl Replicas {
@@ -55,6 +64,9 @@ impl Replicas {
             share_groups,
             isr_checks: Arc::default(),
             fetchers,
+            log_checks: LogChecks::default(),
+            reported: Reported::default(),
+            collection: Mutex::default(),
         })
     }
 }

@@ -8,7 +8,7 @@ use crate::broker::controller::rebalance_preview;
 use crate::broker::election::by_logs;
 use crate::broker::{Broker, links};
 use crate::client::reports::{
-    DELETED_TOPICS, LINK, LOGS, NODES, PROBLEMS, REBALANCE_PREVIEW, REMOVALS, RESTORED_LOGS,
+    DELETED_TOPICS, HOLES, LINK, LOGS, LOSSES, NODES, PROBLEMS, REBALANCE_PREVIEW, REMOVALS, RESTORED_LOGS,
     RESTORED_REPLICAS, Report, STATUS, STRAYS, WARNINGS,
 };
 use crate::config::key::Kind;
@@ -49,6 +49,11 @@ pub static BROKER_REPORTS: LazyLock<Vec<BrokerReport>> = LazyLock::new(|| {
             STRAYS,
             |broker| broker.strays.stray_logs(),
             "Logs on this broker whose topic is not in etcd, as JSON; not a setting",
+        ),
+        BrokerReport::new(
+            LOSSES,
+            |broker| broker.replicas.report_losses(),
+            "Records that this broker has lost, or leads with damage, as JSON; not a setting",
         ),
         BrokerReport::new(
             DELETED_TOPICS,
@@ -104,7 +109,7 @@ impl BrokerReport {
 
 /// Whether `name` is a question of another broker.
 pub fn has_argument(name: &str) -> bool {
-    [LINK.name, LOGS.name, REMOVALS.name].iter().any(|prefix| name.starts_with(prefix))
+    [HOLES.name, LINK.name, LOGS.name, REMOVALS.name].iter().any(|prefix| name.starts_with(prefix))
 }
 
 /// The response to such a question. `None` if its argument cannot be read.
@@ -112,6 +117,10 @@ pub fn with_argument(broker: &Broker, name: &str) -> Option<String> {
     if let Some(probe) = LINK.argument_in(name) {
         let probe = serde_json::from_str(probe).ok()?;
         return Some(LINK.encode(&links::respond(&broker.cx, &probe)));
+    }
+    if let Some(question) = HOLES.argument_in(name) {
+        let question = serde_json::from_str(question).ok()?;
+        return Some(HOLES.encode(&broker.replicas.report_holes(&question)));
     }
     if let Some(partitions) = LOGS.argument_in(name) {
         let partitions: Vec<_> = serde_json::from_str(partitions).ok()?;

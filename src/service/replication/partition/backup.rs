@@ -156,7 +156,7 @@ impl Partition {
     }
 
     /// Changes the log, if the role is still to begin.
-    fn while_starting(
+    pub(super) fn while_starting(
         &self,
         start: &Weak<RoleTransition>,
         change: impl FnOnce(LeaderEpoch) -> MaybeFuture<Result<(), Unusable>>,

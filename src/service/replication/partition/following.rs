@@ -73,6 +73,7 @@ impl Partition {
                 *leader_start = Some(log_start);
             }
             self.compared_epoch.store(epoch.get(), Ordering::Relaxed);
+            self.has_missed_removals.store(false, Ordering::Relaxed);
             if self.has_new_loss.load(Ordering::Relaxed) {
                 self.forget_repaired_loss(assigned.unclean_epoch);
             }
@@ -113,6 +114,21 @@ impl Partition {
     pub fn doubtful_epoch(&self) -> Option<LeaderEpoch> {
         let assigned = self.assigned.read();
         assigned.unclean_epoch.max(assigned.reelected_epoch)
+    }
+
+    /// Requests a new copy of the log (rule F9).
+    pub fn note_missed_removals(&self) {
+        self.has_missed_removals.store(true, Ordering::Relaxed);
+        self.isr_checks.outdated.add(self);
+    }
+
+    /// The offset from which on this follower must fetch its records again, if there is one.
+    pub fn start_of_repair(&self) -> Option<Offset> {
+        let start = self.log.log_start_offset();
+        if self.has_missed_removals.load(Ordering::Relaxed) && start < self.log.log_end_offset() {
+            return Some(start);
+        }
+        self.log.start_of_repair()
     }
 
     /// Keeps what the repair of a damaged log is going to cut, if this replica has missed an unclean election (rule F3).

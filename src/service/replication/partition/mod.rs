@@ -20,6 +20,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
+use futures_util::future::{BoxFuture, Shared};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 
@@ -118,6 +119,10 @@ pub struct Partition {
     lost: Mutex<Option<Missing>>,
     /// It has not led since they were found.
     has_new_loss: AtomicBool,
+    /// See [`Partition::set_least_end`].
+    least_end: Mutex<Option<Shared<BoxFuture<'static, Offset>>>>,
+    /// The leader's last response has said that this follower may have missed a tombstone or marker.
+    has_missed_removals: AtomicBool,
     me: Weak<Self>,
 }
 
@@ -224,6 +229,8 @@ impl Partition {
                 traffic: Traffic::default(),
                 lost: Mutex::default(),
                 has_new_loss: AtomicBool::new(false),
+                least_end: Mutex::default(),
+                has_missed_removals: AtomicBool::new(false),
                 me: Weak::clone(me),
             }
         })

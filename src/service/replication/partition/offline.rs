@@ -1,18 +1,22 @@
 //! An offline replica: its broker removes it from the partition's record (rules S9, B5).
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 use ketcd_base::{error, info, warn};
 use tokio::sync::watch;
 
 use super::Partition;
+use super::transition::RoleTransition;
 use crate::log::{Missing, Unusable};
 use crate::metadata::image::{ClusterImage, ReplicaEntry};
 use crate::metadata::txn::partitions::PartitionChange;
 use crate::replication::election::ElectionRules;
 use crate::replication::offline::{self, Decision, OfflineReason, Stage};
 use crate::telemetry::events;
-use crate::types::LeaderEpoch;
+use crate::types::{LeaderEpoch, MaybeFuture, Offset};
 
 pub(super) struct OfflineReplica {
     reason: OfflineReason,
@@ -65,6 +69,7 @@ impl Partition {
     /// that exists.
     pub fn rejoin(&self) {
         let Some(offline_state) = self.assigned.write().offline_state.take() else { return };
+        self.has_missed_removals.store(false, Ordering::Relaxed);
         if offline_state.reason != OfflineReason::Gone {
             info!(partition = %self.name, "replica is online again");
         }
@@ -130,6 +135,39 @@ impl Partition {
         }
         *self.lost.lock() = Some(missing);
         self.has_new_loss.store(true, Ordering::Relaxed);
+    }
+
+    /// Makes the next leadership wait for `end`, which the log has once reached, and skip the offsets that it lacks. To be called before
+    /// [`Partition::apply`].
+    pub fn set_least_end(&self, end: BoxFuture<'static, Offset>) {
+        *self.least_end.lock() = Some(end.shared());
+    }
+
+    pub(super) fn then_skip_to_least_end(
+        self: &Arc<Self>,
+        settled: MaybeFuture<Result<(), Unusable>>,
+        start: &Arc<RoleTransition>,
+    ) -> MaybeFuture<Result<(), Unusable>> {
+        let Some(least_end) = self.least_end.lock().clone() else { return settled };
+        let this = Arc::clone(self);
+        let start = Arc::downgrade(start);
+        MaybeFuture::Pending(Box::pin(async move {
+            if this.check_leader(None).is_err() {
+                return settled.await;
+            }
+
+            let (settled, to) = tokio::join!(settled.into_future(), least_end);
+            settled?;
+            let from = this.log.log_end_offset();
+            if to <= from {
+                return Ok(());
+            }
+            this.while_starting(&start, |epoch| {
+                this.note_lost(Missing { from, to });
+                this.log.skip_to(to, epoch)
+            })
+            .await
+        }))
     }
 
     /// The offset range (end exclusive) of records that no replica had any more when this broker recovered the log.

@@ -172,7 +172,7 @@ impl Partition {
             self.may_be_behind_bucket(applied).then_some(tier)
         });
         let restores = leads.as_ref().and_then(|applied| self.due_restore(applied));
-        let is_ready = waits_for.is_none() && restores.is_none();
+        let is_ready = waits_for.is_none() && restores.is_none() && self.least_end.lock().is_none();
 
         let start = Start { id: Arc::default(), leads: leads.map(Box::new), waits_for, restores };
         let id = Arc::clone(&start.id);
@@ -262,7 +262,7 @@ impl Partition {
         };
         // Until the role has begun, every caller waits for the appends of the earlier role: no caller may begin the role while others
         // still wait.
-        id.join(|| match waits_for {
+        let settle_log = || match waits_for {
             (Some(leader), _) => {
                 MaybeFuture::Pending(Box::pin(Arc::clone(self).catch_up_with_bucket(leader)))
             }
@@ -271,7 +271,8 @@ impl Partition {
             }
             _ if self.is_settled() => self.log.ready(),
             _ => self.log.settled(),
-        })
+        };
+        id.join(|| self.then_skip_to_least_end(settle_log(), id))
     }
 
     /// Whether all appends of earlier roles are done. The log queued them under the lock of their role, and a storage thread may
@@ -301,7 +302,10 @@ impl Partition {
         if leads.is_some() {
             self.log.begin_epoch(epoch); // rule L1
             self.compared_epoch.store(epoch.get(), Ordering::Relaxed);
-            self.has_new_loss.store(false, Ordering::Relaxed);
+            *self.least_end.lock() = None;
+            if self.has_new_loss.swap(false, Ordering::Relaxed) {
+                self.isr_checks.led_with_loss.add(self);
+            }
         }
         assigned.last_begun = epoch;
 

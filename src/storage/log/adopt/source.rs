@@ -17,7 +17,7 @@ use crate::log::format::offset;
 use crate::log::log_dir::offset_checkpoints::{Checkpoint, OffsetCheckpoints};
 use crate::log::log_dir::on_disk::{read_epochs, read_topic_id};
 use crate::log::producers::snapshot;
-use crate::log::segment::scan::{ScanOptions, map_segment, scan_from};
+use crate::log::segment::scan::{Scan, ScanOptions, map_segment, resume};
 use crate::sys::{DirectoryLock, Volume};
 use crate::types::{LeaderEpoch, Millis, Offset, TopicId, TopicPartition};
 
@@ -277,13 +277,15 @@ impl Reader<'_> {
             if size == 0 {
                 continue;
             }
-            let options =
-                ScanOptions { verify_from: recovery_point, epoch: tail.epoch, ..ScanOptions::known(base) };
+            let options = ScanOptions { verify_from: recovery_point, ..ScanOptions::known(base) };
             let begin = index::last_position_before(self.volume, self.directory, base, size, recovery_point)?;
-            let mut found = scan_from(&map, begin, options, |_, _| {})?;
+            let scan_at = |position| {
+                resume(&map, Scan { epoch: tail.epoch, ..Scan::within(base, position) }, options, |_, _| {})
+            };
+            let mut found = scan_at(begin)?;
             if found.end.position == begin && begin > 0 {
                 // The index is wrong.
-                found = scan_from(&map, 0, options, |_, _| {})?;
+                found = scan_at(0)?;
             }
             if self.was_clean
                 && let Some(why) = &found.stopped_by

@@ -38,6 +38,8 @@ pub(in crate::log) enum Work {
     ReadAhead,
     /// Look-ups of offsets by time, which decompress batches.
     LookUp,
+    /// Checks of whole segments, which may take hours.
+    Scrub,
     Sync,
     /// Closing logs, which syncs them. Thousands may wait, and must not delay the syncs for which clients wait.
     Close,
@@ -68,7 +70,7 @@ struct PoolConfig {
 }
 
 /// The pool for each kind of work, if `storage.threads` is `threads`.
-const fn pool_configs(threads: usize) -> [PoolConfig; 15] {
+const fn pool_configs(threads: usize) -> [PoolConfig; 16] {
     [
         PoolConfig { work: Work::Append, thread_name: "storage", threads },
         PoolConfig { work: Work::Recover, thread_name: "recover", threads },
@@ -82,6 +84,7 @@ const fn pool_configs(threads: usize) -> [PoolConfig; 15] {
         PoolConfig { work: Work::Checkpoint, thread_name: "checkpoint", threads: 1 },
         // With two threads, one slow look-up does not delay all others.
         PoolConfig { work: Work::LookUp, thread_name: "look-up", threads: 2 },
+        PoolConfig { work: Work::Scrub, thread_name: "verify", threads: 2 },
         PoolConfig { work: Work::Extend, thread_name: "extend", threads: 1 },
         PoolConfig { work: Work::Remove, thread_name: "remove", threads: 1 },
         PoolConfig { work: Work::Maintenance, thread_name: "maintenance", threads: 1 },

@@ -40,6 +40,10 @@ pub struct Filter<'a> {
     pub transactions: CleanedTransactions,
     /// Records that should be gone may stay in the log. Tombstones and markers are then kept, and get no delete horizon.
     pub has_left_records: bool,
+    /// No tombstone or marker expires from this offset on, because a follower is copying the log (rule F9).
+    pub kept_from: i64,
+    /// The offset after the last batch with one that has expired.
+    pub removed_end: Option<i64>,
 }
 
 /// The result for one batch.
@@ -76,8 +80,7 @@ impl Filter<'_> {
             self.transactions.batch(header)
         };
         // Markers are removed like tombstones: a fixed time after the last batch of their transaction was removed (KIP-534).
-        let past_horizon = header.delete_horizon_ms().is_some_and(|horizon| horizon <= self.now);
-        let discard = discardable && (!is_control || past_horizon);
+        let discard = discardable && (!is_control || self.expires(header));
 
         // One flag for each record: a list of the records themselves can be ten times as large as the batch.
         let mut is_kept = Vec::new();
@@ -113,7 +116,7 @@ impl Filter<'_> {
     }
 
     /// `Cleaner.shouldRetainRecord`.
-    fn keeps_record(&self, header: &BatchHeader, record: &RecordView<'_>) -> bool {
+    fn keeps_record(&mut self, header: &BatchHeader, record: &RecordView<'_>) -> bool {
         let offset = header.base_offset + i64::from(record.offset_delta);
         if offset > self.map.latest_offset() {
             return true;
@@ -121,9 +124,17 @@ impl Filter<'_> {
         // A record without a key is older than the topic's compaction policy.
         let Some(key) = record.key else { return false };
         let is_newest = self.map.get(key).is_none_or(|newest| offset >= newest);
-        let is_kept_tombstone =
-            || self.has_left_records || header.delete_horizon_ms().is_none_or(|horizon| self.now < horizon);
-        is_newest && (record.value.is_some() || is_kept_tombstone())
+        is_newest && (record.value.is_some() || self.has_left_records || !self.expires(header))
+    }
+
+    /// Whether a tombstone or the marker of this batch is removed, which is then noted.
+    fn expires(&mut self, header: &BatchHeader) -> bool {
+        let is_due = header.delete_horizon_ms().is_some_and(|horizon| horizon <= self.now);
+        if !is_due || header.next_offset() > self.kept_from {
+            return false;
+        }
+        self.removed_end = Some(header.next_offset());
+        true
     }
 
     /// Whether the batch contains the last sequence of a producer, or the last epoch of a producer that has only a marker.

@@ -24,6 +24,7 @@ use crate::log::partition_log::Log;
 use crate::log::partition_log::recovery::swap;
 use crate::log::partition_log::writer_queue::WriterState;
 use crate::log::segment::Segment;
+use crate::log::segment::list::Notes;
 use crate::protocol::records;
 use crate::protocol::records::batch::BatchHeader;
 use crate::types::TopicPartition;
@@ -101,10 +102,10 @@ struct Pass {
 
 impl Run<'_> {
     fn clean(&self, plan: &CleaningPlan) -> Result<(i64, usize), Stopped> {
-        let first_dirty = plan.first_dirty;
         // The log may have been closed as idle since it was chosen.
         self.log.touch();
         self.control.with_log(self.log, |log, state| drop(log.writer(state)))?;
+        let first_dirty = self.first_dirty(plan)?;
         let upper = self.upper(plan)?;
         if upper <= first_dirty || self.sealed_before(upper)?.is_empty() {
             // On a full disk the log would be due again immediately.
@@ -120,6 +121,13 @@ impl Run<'_> {
             pass = self.pass(first_dirty..upper, pass.end_offset)?;
         }
         Err(self.disk_full())
+    }
+
+    /// A damaged checkpoint that is too high would let tombstones expire, and aborted transactions be forgotten, before their records.
+    fn first_dirty(&self, plan: &CleaningPlan) -> Result<i64, Stopped> {
+        let rows = self.log.read_rows().map_err(|error| self.log.log_dir().write_error("cleaning", error))?;
+        let noted = rows.notes.cleaned.unwrap_or(i64::MAX).max(self.log.log_start_offset().get());
+        Ok(plan.first_dirty.min(noted))
     }
 
     fn disk_full(&self) -> Stopped {
@@ -184,10 +192,13 @@ impl Run<'_> {
             upper: dirty.end,
             transactions: CleanedTransactions::new(&aborted),
             has_left_records: from > dirty.start || self.aborts_after(dirty.end)?,
+            kept_from: i64::MAX,
+            removed_end: None,
         };
         let replaced = if self.log.log_dir().is_full() { DeleteWhen::Now } else { DeleteWhen::Later };
         // The loop owns the segments: the disk gets the space of a replaced one back only when its map is dropped.
         for group in self.groups(sources) {
+            filter.kept_from = self.log.lock_expiry().kept_from(self.log.log_dir().clock.elapsed());
             let bytes = group.iter().map(|segment| u64::from(segment.size_bytes())).sum();
             if !filter.has_left_records && self.log.log_dir().check_space(bytes).is_ok() {
                 self.clean_group(&group, &newest, &mut filter, replaced)?;
@@ -351,6 +362,7 @@ impl Run<'_> {
                 let newest = Arc::clone(newest);
                 // Such a pass cleans each segment alone and keeps every marker.
                 finished.keeps_txn_index = filter.has_left_records;
+                finished.removed_end = filter.removed_end.take();
                 let keys_end = offset(filter.map.latest_offset() + 1);
                 self.with_log(move |log, state| {
                     if !log.has_segment(&newest) {
@@ -435,6 +447,7 @@ impl Run<'_> {
                 // A full disk may have no room for the file.
                 return Ok(());
             }
+            log.append_notes(Notes { cleaned: Some(end), ..Notes::default() });
             log.store_offset(Checkpoint::Cleaner, offset(end))
         })??;
         Ok(())

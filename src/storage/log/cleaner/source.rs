@@ -9,7 +9,7 @@ use crate::log::error::Unusable;
 use crate::log::format::file_names::SegmentFile;
 use crate::log::partition_log::Log;
 use crate::log::segment::Segment;
-use crate::log::segment::scan::{next_position, read_ahead};
+use crate::log::segment::scan::{Scan, ScanOptions, continues, next_position, read_ahead};
 use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use crate::sys::Map;
 
@@ -97,6 +97,11 @@ impl Source {
         let end_position = segment.size_bytes();
         let path = SegmentFile::Log.path(&log.directory(), segment.base_offset());
         let bad = |position, reason: &str| Stopped::bad(segment.base_offset(), position, reason);
+        // The cleaned segment would pass the hole off as a gap.
+        if let Some(hole) = segment.holes().first() {
+            return Err(bad(hole.bytes.start, &hole.reason));
+        }
+
         let failed = |error: std::io::Error| match error.kind() {
             std::io::ErrorKind::NotFound => bad(0, "the file of the segment is missing"),
             _ => Stopped::Unusable(log.log_dir().write_error("cleaning", error)),
@@ -112,7 +117,7 @@ impl Source {
         Ok(Self { segment: Arc::clone(segment), map, end_position })
     }
 
-    /// Calls `each` with every batch in order, until it returns false. Checks CRCs, so that damaged data never gets a valid CRC.
+    /// Calls `each` with every batch in order, until it returns false. Checks them, so that damaged data never gets a valid CRC or row.
     pub fn batches(
         &self,
         pace: &IoThrottle<'_>,
@@ -122,6 +127,8 @@ impl Source {
         let mut position = 0u32;
         let mut present = 0usize;
         let size = self.end_position as usize;
+        let base = self.segment.base_offset();
+        let mut found = Scan::of_empty(base);
         while position < self.end_position {
             let start = position as usize;
             let head = start..(start + BATCH_HEADER_BYTES).min(size);
@@ -138,12 +145,19 @@ impl Source {
             present = read_ahead(&self.map, present, end).map_err(io)?;
             let bytes = self.map.get(start..end).unwrap_or_default();
             header.verify_crc(bytes).map_err(|error| self.bad(position, error.to_string()))?;
+            continues(&found, &header, ScanOptions::known(base))
+                .map_err(|reason| self.bad(position, reason))?;
+            found.add(&header, u32::MAX);
             let goes_on = each(position, &header, bytes)?;
             pace.did_read(bytes.len())?;
             if !goes_on {
                 return Ok(());
             }
             position = next_position(position, &header);
+        }
+
+        if self.segment.listed_end().is_some_and(|listed| listed.contradicts(&found.end)) {
+            return Err(self.bad(0, "the segment differs from its row".to_owned()));
         }
         Ok(())
     }

@@ -80,6 +80,7 @@ impl Target {
         self.scan.finish_times();
         Ok(CleanedSegment {
             end: self.scan.end,
+            removed_end: None,
             index: index::encode(&self.scan.index),
             times: index::encode(&self.scan.times),
             keeps_txn_index: false,

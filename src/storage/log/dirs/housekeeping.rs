@@ -275,7 +275,7 @@ fn maintain(log: &Arc<Log>) {
     }
     let idle_close_s = u64::try_from(log.log_dir().options.idle_close_ms).unwrap_or(u64::MAX) / 1000;
     // Closing the segments would drop the list of their damaged records. A log that cannot be written may not open again.
-    if idle_s >= idle_close_s && log.damaged_records().is_none() && !log.has_failed() {
+    if idle_s >= idle_close_s && log.holes().is_empty() && !log.has_failed() {
         // Runs on the log's queue; the next use opens the log again.
         drop(log.close_files());
     }

@@ -11,16 +11,11 @@ use serde::{Deserialize, Serialize};
 
 use super::LogDirsInner;
 use crate::log::background::stop_signal::Stop;
-use crate::log::error::ReadError;
 use crate::log::format::file_names::SCRUB_PROGRESS;
 use crate::log::partition_log::Log;
-use crate::log::segment::scan::next_position;
-use crate::log::segment::{BlockingIo, Segment};
 use crate::types::Millis;
 use crate::types::throttle::Throttle;
 
-/// Bytes checked at a time.
-const STRIDE_BYTES: u32 = 1 << 20;
 /// Time between two checks whether a pass is due.
 const ROUND: Duration = Duration::from_secs(1);
 /// Pause after each log, because opening many idle logs costs time too.
@@ -97,51 +92,12 @@ fn logs_after(shared: &LogDirsInner, after: Option<&str>) -> Vec<Weak<Log>> {
 
 /// Checks the segments of a log. `moved` waits as long as the rate requires. Returns `false` if the broker stops.
 pub(in crate::log) fn scrub(log: &Arc<Log>, stop: &Stop, moved: &mut impl FnMut(u32) -> bool) -> bool {
-    if !matches!(log.open_and_wait(stop), Some(Ok(()))) {
-        return !stop.is_set();
+    if matches!(log.open_and_wait(stop), Some(Ok(())))
+        && let Err(error) = log.scrub(0..i64::MAX, moved)
+    {
+        debug!(partition = %log.partition(), %error, "the scrub of a log has ended early");
     }
-    let segments = log.segments().unwrap_or_default();
-    for segment in segments.iter() {
-        // The active segment may grow faster than it is checked.
-        let size = segment.size_bytes();
-        let mut position = 0;
-        while position < size && segment.damage().is_none() && log.has_segment(segment) {
-            let Ok(Some(end)) = check_stride(log, segment, position) else { break };
-            if !moved(end - position) {
-                return false;
-            }
-            position = end;
-        }
-    }
-    true
-}
-
-/// Checks some batches, beginning with the one at `from`, and returns the position after them; `None` if they were truncated.
-fn check_stride(log: &Log, segment: &Arc<Segment>, from: u32) -> Result<Option<u32>, ReadError> {
-    // Closing the log would forget the damage that is found.
-    log.touch();
-    let end_position = segment.size_bytes();
-    if from >= end_position {
-        return Ok(None);
-    }
-
-    let stride = log.retry(|| {
-        let map = segment.map(end_position, end_position)?;
-        let (end, _) = segment.boundary_before(&map, from, from.saturating_add(STRIDE_BYTES))?;
-        // A single batch is larger than the stride.
-        if end > from {
-            Ok(end)
-        } else {
-            Ok(next_position(from, &segment.header_at(&map, from, end_position)?))
-        }
-    });
-    let end = match stride {
-        Ok(end) => end,
-        Err(ReadError::Damaged { .. }) => end_position,
-        Err(error) => return Err(error),
-    };
-    log.provide(BlockingIo::Check(Arc::clone(segment), from..end))?;
-    Ok(Some(end))
+    !stop.is_set()
 }
 
 fn read_progress(shared: &LogDirsInner) -> Progress {

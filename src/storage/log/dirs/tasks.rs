@@ -1,15 +1,17 @@
 //! Configures the background work on the logs, and reports its state: the cleaner, moves, the search for damage, the expiry of producers.
 
 use std::collections::HashSet;
+use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::LogDirs;
 use crate::config::CleanerConfig;
+use crate::log::format::file_names::DAMAGE_REPORT;
 use crate::log::moves::{FutureLog, MoveError};
-use crate::log::partition_log::recovery::verify::DamagedLog;
-use crate::log::{Cleaned, SettingsChecks};
-use crate::types::{MaybeFuture, Millis, TopicPartition};
+use crate::log::{Cleaned, Log, SettingsChecks};
+use crate::types::{MaybeFuture, Millis, TopicPartition, checksum};
 
 impl LogDirs {
     pub fn settings_checks(&self) -> Option<&SettingsChecks> {
@@ -78,18 +80,39 @@ impl LogDirs {
         self.shared.moves.throttle.set_rate(if bytes_per_second > 0.0 { bytes_per_second } else { f64::MAX });
     }
 
-    /// The logs that have damaged records now. Reads no file.
-    pub fn damaged(&self) -> Vec<DamagedLog> {
+    /// The logs that are known to have holes now. Reads no file.
+    pub fn damaged(&self) -> Vec<Arc<Log>> {
         let mut damaged = Vec::new();
         for log_dir in &self.shared.log_dirs {
             log_dir.damaged.lock().retain(|partition| {
-                let log = self.log(partition).filter(|log| log.is_in(log_dir));
-                let found = log.and_then(|log| log.damaged_records());
-                damaged.extend(found.clone());
-                found.is_some()
+                let Some(log) = self.log(partition).filter(|log| log.is_in(log_dir)) else { return false };
+                // A log that is being opened has no segments yet.
+                let is_busy = log.is_busy();
+                let has_holes = !log.holes().is_empty();
+                damaged.extend(has_holes.then_some(log));
+                has_holes || is_busy
             });
         }
         damaged
+    }
+
+    /// The file in which the broker keeps what it reports as damaged or lost, from the first directory that has it. Waits for the disk.
+    pub fn read_damage_report(&self) -> Option<Vec<u8>> {
+        self.shared.log_dirs.iter().find_map(|log_dir| {
+            let file = log_dir.volume.read(DAMAGE_REPORT).ok()??;
+            checksum::strip(DAMAGE_REPORT, &file).map(<[u8]>::to_vec)
+        })
+    }
+
+    /// Writes that file to each directory that works. Waits for the disk.
+    pub fn write_damage_report(&self, contents: Vec<u8>) -> io::Result<()> {
+        let file = checksum::add(DAMAGE_REPORT, contents);
+        let mut working = self
+            .shared
+            .log_dirs
+            .iter()
+            .filter(|log_dir| log_dir.check().and(log_dir.check_responsive()).is_ok());
+        working.try_for_each(|log_dir| log_dir.volume.write_atomically(DAMAGE_REPORT, &file))
     }
 
     /// Whether a log that is not open yet was not closed cleanly. Reads no file.

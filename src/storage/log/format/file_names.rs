@@ -48,6 +48,8 @@ pub const ENDS_CHECKPOINT: &str = "ketcd-log-ends";
 pub const RUN_MARKER: &str = "ketcd-run";
 /// ketcd only: checksums of [`LOG_START_CHECKPOINT`], for which Kafka's format has no field.
 pub const LOG_START_SUMS: &str = "ketcd-log-start-crc";
+/// ketcd only: the holes and the losses that health reports, also after a restart.
+pub const DAMAGE_REPORT: &str = "ketcd-damage";
 /// ketcd only: progress of the scrub.
 pub const SCRUB_PROGRESS: &str = "ketcd-scrub";
 /// ketcd only: the time, written once a second to detect a dead disk.

@@ -45,6 +45,15 @@ impl Epochs {
         true
     }
 
+    /// Replaces the entries from the first of the `certain` ones on, and those that contradict it.
+    pub fn continue_with(&mut self, certain: &[(i32, i64)]) {
+        let Some(&(first, from)) = certain.first() else { return };
+        self.entries.retain(|(epoch, start)| *epoch <= first && *start < from);
+        for &(epoch, start_offset) in certain {
+            self.assign(epoch, start_offset);
+        }
+    }
+
     /// The epoch of the record at `offset`.
     pub fn epoch_of(&self, offset: i64) -> Option<i32> {
         let after = self.entries.partition_point(|(_, start)| *start <= offset);

@@ -226,6 +226,12 @@ pub(in crate::log) fn last_run(volume: &Volume, node_id: BrokerId) -> LastRun {
     })
 }
 
+/// The stamp that the lists of this directory must have.
+pub(in crate::log) fn read_stamp(volume: &Volume) -> io::Result<Option<Uuid>> {
+    let file = volume.read(RUN_MARKER)?.unwrap_or_default();
+    Ok(serde_json::from_slice(&file).ok().and_then(|marker: RunMarker| marker.stamp))
+}
+
 /// Invalidates the run marker after a loss of data: until a registration has reported the loss, no start may claim intact data (rule B2).
 pub(in crate::log) fn revoke_run_marker(
     volume: &Volume,

@@ -7,6 +7,7 @@ use ketcd_base::info;
 use parking_lot::RwLock;
 
 use super::Log;
+use super::recovery::replay::load_aborted;
 use crate::log::format::file_names::SegmentFile;
 use crate::log::format::index::{self, FileSum, IndexEntry, OffsetEntry, TimeEntry};
 use crate::log::log_dir::gate;
@@ -68,6 +69,11 @@ impl Log {
         kind: SegmentFile,
         needed: NotLoaded,
     ) -> io::Result<()> {
+        // ORDER: a missing offset index may be the only sign that the `.txnindex` was removed too.
+        if segment.are_aborted_unknown() {
+            load_aborted(self, &self.segments().unwrap_or_default(), segment)?;
+        }
+
         // The reader's next attempt finds the present segments.
         let Some(files) = segment.indexes.lock_files() else { return Ok(()) };
 
@@ -112,7 +118,7 @@ impl Log {
 
         let is_verified = index.read().is_verified();
         let stored = if is_verified { expected } else { self.verify_index::<E>(segment, expected)? };
-        let file = if_present(self.log_dir().volume.open_file(&self.index_path::<E>(segment)))?;
+        let file = if_readable(self.log_dir().volume.open_file(&self.index_path::<E>(segment)))?;
         let Some((stored, file)) = stored.zip(file) else { return Ok(false) };
         if file.size()? < stored.bytes as u64 {
             return Ok(false);
@@ -135,13 +141,13 @@ impl Log {
             return Ok(self.read_index::<E>(segment)?.map(|entries| FileSum::of_entries(&entries)));
         };
 
-        let file = self.log_dir().volume.read(&self.index_path::<E>(segment))?.unwrap_or_default();
+        let file = self.read_derived(E::FILE, segment.base_offset())?;
         Ok(file.get(..expected.bytes).map(FileSum::of).filter(|found| *found == expected))
     }
 
     /// All entries of an index file; `None` if it is missing or does not fit the segment.
     pub(super) fn read_index<E: IndexEntry>(&self, segment: &Segment) -> io::Result<Option<Vec<E>>> {
-        let file = self.log_dir().volume.read(&self.index_path::<E>(segment))?.unwrap_or_default();
+        let file = self.read_derived(E::FILE, segment.base_offset())?;
         let may_be_empty = E::may_be_none(segment.size_bytes(), self.config_ref().index_interval_bytes);
         Ok(index::decode(&file, segment.relative_end()).filter(|entries| may_be_empty || !entries.is_empty()))
     }
@@ -204,7 +210,21 @@ impl Log {
         self.store_index(segment, index).map(drop)
     }
 
+    /// The bytes of an index or a snapshot; none if it is missing or unreadable.
+    pub(super) fn read_derived(&self, kind: SegmentFile, at: i64) -> io::Result<Vec<u8>> {
+        let file = if_readable(self.log_dir().volume.read(&kind.path(&self.directory(), at)))?;
+        Ok(file.flatten().unwrap_or_default())
+    }
+
     fn index_path<E: IndexEntry>(&self, segment: &Segment) -> String {
         E::FILE.path(&self.directory(), segment.base_offset())
+    }
+}
+
+/// A file that belongs to another user can be replaced like a missing one.
+fn if_readable<T>(opened: io::Result<T>) -> io::Result<Option<T>> {
+    match opened {
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(None),
+        opened => if_present(opened),
     }
 }

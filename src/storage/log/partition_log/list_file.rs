@@ -16,7 +16,7 @@ use crate::log::format::index::IndexSums;
 use crate::log::log_dir::{LogDir, gate};
 use crate::log::segment::Segment;
 use crate::log::segment::end::{LastBatch, SegmentEnd};
-use crate::log::segment::list::{Header, Row, Rows};
+use crate::log::segment::list::{Header, Notes, Row, Rows};
 use crate::log::segment::scan::next_position;
 use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use crate::sys::DataFile;
@@ -28,7 +28,7 @@ const OUTDATED_ROWS_MIN: usize = 64;
 /// What an open log remembers of its list. The rows themselves are only in the file.
 #[derive(Debug, Default)]
 pub(super) struct ListState {
-    /// The number of rows in the file.
+    /// The number of rows and notes in the file.
     lines: usize,
     pub points: KeptPoints,
     /// Whether a failed write was logged.
@@ -41,7 +41,7 @@ impl Log {
         MutexGuard::map(self.list.lock(), |list| &mut **list.get_or_insert_default())
     }
 
-    pub(super) fn read_rows(&self) -> io::Result<Rows> {
+    pub(in crate::log) fn read_rows(&self) -> io::Result<Rows> {
         let log_dir = self.log_dir();
         let file = log_dir.volume.read(&self.list_path())?.unwrap_or_default();
         Ok(Rows::decode(&file, self.list_header(&log_dir)))
@@ -57,11 +57,21 @@ impl Log {
 
     /// Appends a row, unless the disk is full.
     pub(super) fn append_row(&self, list: &mut ListState, row: &Row) -> io::Result<()> {
+        self.append_line(list, row.encode())
+    }
+
+    /// Appends notes without a sync. They are only evidence of damage, so the log goes on without them.
+    pub(in crate::log) fn append_notes(&self, notes: Notes) {
+        let appended = self.append_line(&mut self.lock_list(), notes.encode());
+        self.report_optional(appended);
+    }
+
+    fn append_line(&self, list: &mut ListState, line: Vec<u8>) -> io::Result<()> {
         let log_dir = self.log_dir();
         let path = self.list_path();
         let size = log_dir.volume.file_size(&path)?.unwrap_or_default();
         let mut bytes = if size == 0 { self.list_header(&log_dir).encode() } else { Vec::new() };
-        bytes.extend(row.encode());
+        bytes.extend(line);
 
         list.lines += 1;
         match log_dir.volume.replace_end(&path, size, &bytes) {
@@ -74,31 +84,43 @@ impl Log {
     pub(super) fn update_row(&self, segment: &Segment) -> io::Result<()> {
         let mut list = self.lock_list();
         let rows = self.read_rows()?;
-        match rows.at(segment.base_offset(), segment.size_bytes()).zip(segment.indexes.sums()) {
-            Some((row, indexes)) if row.indexes != indexes => {
-                self.append_row(&mut list, &Row { indexes, ..row.clone() })
-            }
-            _ => Ok(()),
-        }
+        let Some(old) = rows.at(segment.base_offset(), segment.size_bytes()) else { return Ok(()) };
+
+        let indexes = segment.indexes.sums().unwrap_or(old.indexes);
+        // An active segment may have aborted another transaction since its size was read.
+        let aborted = if segment.is_sealed() { segment.aborted_sum() } else { old.aborted };
+        let row = Row { indexes, aborted, ..old.clone() };
+        if row == *old { Ok(()) } else { self.append_row(&mut list, &row) }
     }
 
-    /// Durably removes all other rows, and returns those that stay. Writes nothing if there are no others.
+    /// Durably removes all other rows, and returns those that stay.
     pub(super) fn retain_rows(&self, keeps: impl Fn(&Row) -> bool) -> io::Result<Rows> {
+        self.change_list(|rows| rows.retain(keeps))
+    }
+
+    /// Lets `change` remove rows or change notes, durably. Writes nothing if it does neither. Each opening of the log calls this.
+    pub(super) fn change_list(&self, change: impl FnOnce(&mut Rows)) -> io::Result<Rows> {
         let mut list = self.lock_list();
         let mut rows = self.read_rows()?;
         list.lines = rows.lines;
 
-        let count = rows.len();
-        rows.retain(keeps);
-        if rows.len() < count || rows.has_rest {
+        let has_rest = rows.has_rest;
+        let before = (rows.len(), rows.notes);
+        change(&mut rows);
+        if has_rest || (rows.len(), rows.notes) != before {
             self.replace_list(&mut list, &rows)?;
+        }
+
+        if let Some(end) = rows.notes.removed_end.filter(|end| *end > self.removed_end().get()) {
+            self.lock_expiry().removed(end);
         }
         Ok(rows)
     }
 
     /// Removes the list and forgets its points, before the log begins again without records.
     pub(super) fn clear_list(&self) -> io::Result<()> {
-        self.retain_rows(|_| false)?;
+        self.change_list(|rows| *rows = Rows::default())?;
+        *self.expiry.lock() = None;
         *self.list.lock() = None;
         Ok(())
     }
@@ -123,7 +145,7 @@ impl Log {
     fn replace_list(&self, list: &mut ListState, rows: &Rows) -> io::Result<()> {
         let log_dir = self.log_dir();
         list.lines = rows.len();
-        if list.lines > 0 {
+        if list.lines > 0 || rows.notes != Notes::default() {
             let file = rows.encode(self.list_header(&log_dir));
             match log_dir.volume.write_atomically(&self.list_path(), &file) {
                 // No list is true as well, and needs no space.
@@ -156,7 +178,7 @@ impl Log {
     }
 
     /// Even empty indexes must exist: `ketcd log repair` of an earlier version leaves the list, but removes them.
-    fn has_indexes_of(&self, row: &Row) -> io::Result<bool> {
+    pub(super) fn has_indexes_of(&self, row: &Row) -> io::Result<bool> {
         let IndexSums { offsets, times } = row.indexes;
         for (kind, sum) in [(SegmentFile::Index, offsets), (SegmentFile::TimeIndex, times)] {
             let size = self.log_dir().volume.file_size(&kind.path(&self.directory(), row.end.base_offset))?;

@@ -4,6 +4,7 @@
 //! [`read`] use an open log, and [`recovery`] opens and closes it.
 
 mod epochs;
+pub(super) mod expiry;
 pub(super) mod failing;
 mod index_files;
 mod kept_points;
@@ -25,6 +26,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 use self::epochs::EpochCache;
+use self::expiry::Expiry;
 use self::failing::FailureState;
 use self::list_file::ListState;
 use self::read::read_committed::UnstableOffsets;
@@ -72,6 +74,8 @@ pub struct Log {
     uncommitted_reads: AtomicU32,
     /// `None` while the log is closed. Lock order: `swapping`, the files of a segment's indexes, this one.
     list: Mutex<Option<Box<ListState>>>,
+    /// `None` unless the log is compacted.
+    expiry: Mutex<Option<Box<Expiry>>>,
     epochs: EpochCache,
     undecided: UnstableOffsets,
     writes: Writes,
@@ -112,6 +116,7 @@ impl Log {
             uncommitted_reads: AtomicU32::new(0),
             epochs: EpochCache::new(end.epochs),
             list: Mutex::new(None),
+            expiry: Mutex::new(None),
             undecided: UnstableOffsets::new(end.first_undecided),
             writes: Writes::new(closed),
             syncs: Syncs::default(),
@@ -480,7 +485,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn idle_log_handle_takes_at_most_512_bytes() {
-        assert!(size_of::<Log>() <= 512, "{}", size_of::<Log>());
+    fn idle_log_handle_takes_at_most_528_bytes() {
+        assert!(size_of::<Log>() <= 528, "{}", size_of::<Log>());
     }
 }

@@ -86,7 +86,7 @@ impl OpenLogs {
             let Some((_, OpenLog { log, used_s })) = self.logs.pop_first() else { break };
             let Some(log) = log.upgrade() else { continue };
             // Closing the segments would drop the information about damage.
-            if log.last_used_s() > used_s || log.damaged_records().is_some() {
+            if log.last_used_s() > used_s || !log.holes().is_empty() {
                 self.insert(&log);
             } else {
                 surplus.push(log);

@@ -8,7 +8,6 @@ use smallvec::SmallVec;
 
 use super::Log;
 use super::failing::Attempt;
-use super::recovery::damage::STORED_LAST;
 use super::write::validate::ValidatedBatch;
 use super::writer_queue::Closed;
 use crate::config::TopicConfig;
@@ -21,6 +20,8 @@ use crate::log::log_dir::SHORT_OF_SPACE_BYTES;
 use crate::log::log_dir::gate::{self, Permit};
 use crate::log::producers::{Batch, Producers};
 use crate::log::segment::end::SegmentEnd;
+use crate::log::segment::list::Notes;
+use crate::log::segment::raw_batches::STORED_LAST;
 use crate::log::segment::scan::Scan;
 use crate::log::segment::{Segment, step};
 use crate::protocol::records::batch::BatchHeader;
@@ -46,6 +47,8 @@ pub(in crate::log) struct Writer {
     pub jitter_ms: Millis,
     /// The position from which on a point is due.
     pub next_point: u32,
+    /// The epoch and the segment with gaps that the list explains.
+    pub noted: Notes,
     /// The job that writes index entries and points.
     pub background_job: SingleJob,
     /// The state that the files have had since the last clean close, if they need no other change.
@@ -80,7 +83,7 @@ pub struct AppendInfo {
 /// The outcome of an append attempt that does not wait for a disk.
 pub(in crate::log) enum AppendAttempt {
     Done(Result<AppendInfo, AppendError>),
-    /// The segment must be extended or rolled first: [`Writer::make_room`].
+    /// The segment must be extended or rolled, or the epoch noted, first: [`Writer::make_room`].
     NoRoom,
 }
 
@@ -106,11 +109,11 @@ impl Writer {
 
         let size = batch.batch.len();
         batch.header.base_offset = self.end.offset;
+        batch.header.partition_leader_epoch = epoch.get();
         if !self.has_room(&batch.header, size, now, config) {
             return AppendAttempt::NoRoom;
         }
 
-        batch.header.partition_leader_epoch = epoch.get();
         let head = batch.header.to_bytes();
         AppendAttempt::Done(self.write(log, &batch.header, &head, batch.body(), config).map(|()| {
             AppendInfo {
@@ -124,10 +127,27 @@ impl Writer {
         }))
     }
 
-    /// Whether the batch, with its final base offset, fits into the active segment and its file.
+    /// Whether the batch, with its final base offset, fits into the active segment and its file, and needs no note first.
     pub fn has_room(&self, header: &BatchHeader, size: usize, now: Millis, config: &TopicConfig) -> bool {
         let needed = self.end.position as usize + size;
-        needed <= self.segment.file_bytes() as usize && !self.should_roll(header, size, now, config)
+        needed <= self.segment.file_bytes() as usize
+            && self.is_epoch_noted(header)
+            && !self.should_roll(header, size, now, config)
+    }
+
+    fn is_epoch_noted(&self, header: &BatchHeader) -> bool {
+        self.noted.epoch == Some(header.partition_leader_epoch)
+    }
+
+    /// Notes a new epoch, or the first gap of a segment, before the batch. After a kill, nothing else confirms these for the last one (rule S8).
+    fn explain(&mut self, log: &Log, header: &BatchHeader) {
+        let mut notes = Notes { epoch: Some(header.partition_leader_epoch), ..self.noted };
+        if header.base_offset > self.end.offset {
+            notes.segment_with_gaps = Some(self.end.base_offset);
+        }
+        if std::mem::replace(&mut self.noted, notes) != notes {
+            log.append_notes(notes);
+        }
     }
 
     /// Whether a write would probably wait for the disk: the file is being extended, which locks it, or Linux delays writes, or
@@ -255,7 +275,7 @@ impl Writer {
         is_nearly_full || self.is_old(now, now, &config)
     }
 
-    /// Rolls or extends the active segment, if the batch does not fit. Waits for the disk then.
+    /// Rolls or extends the active segment, if the batch does not fit, and notes what the batch needs. Waits for the disk then.
     pub fn make_room(
         &mut self,
         log: &Arc<Log>,
@@ -265,7 +285,9 @@ impl Writer {
         config: &TopicConfig,
     ) -> Result<(), Unusable> {
         self.roll_or_extend(log, header, size, now, config)
-            .inspect_err(|error| log.note_not_written(Attempt::Append(*header, size), error))
+            .inspect_err(|error| log.note_not_written(Attempt::Append(*header, size), error))?;
+        self.explain(log, header);
+        Ok(())
     }
 
     fn roll_or_extend(
@@ -325,6 +347,7 @@ impl Writer {
             return Err(error(failed));
         }
 
+        self.segment.indexes.finish();
         self.segment = next;
         self.file = file;
         self.end = SegmentEnd::of_empty(base);

@@ -40,11 +40,20 @@ pub(in crate::log) struct SegmentEnd {
     pub last_time_entry: Millis,
     pub index_entries: u32,
     pub time_entries: u32,
+    /// The sum of all base offsets and leader epochs, which no checksum covers; `None` if not all batches were read.
+    pub header_sum: Option<i64>,
 }
 
 impl SegmentEnd {
     pub fn of_empty(base_offset: i64) -> Self {
-        Self { base_offset, offset: base_offset, largest: (-1, -1), last_time_entry: -1, ..Self::default() }
+        Self {
+            base_offset,
+            offset: base_offset,
+            largest: (-1, -1),
+            last_time_entry: -1,
+            header_sum: Some(0),
+            ..Self::default()
+        }
     }
 
     /// Moves the end after the next batch. Returns the index entries that are due.
@@ -53,6 +62,8 @@ impl SegmentEnd {
         header: &BatchHeader,
         interval_bytes: u32,
     ) -> Option<(OffsetEntry, Option<TimeEntry>)> {
+        let uncovered = header.base_offset.wrapping_add(header.partition_leader_epoch.into());
+        self.header_sum = self.header_sum.map(|sum| sum.wrapping_add(uncovered));
         self.first_timestamp.get_or_insert(header.max_timestamp);
         if header.max_timestamp > self.largest.0 {
             self.largest = (header.max_timestamp, header.last_offset());
@@ -82,6 +93,13 @@ impl SegmentEnd {
         self.last_time_entry = timestamp;
         self.time_entries += 1;
         Some(TimeEntry { timestamp, relative_offset: self.relative(offset) })
+    }
+
+    /// Whether both end with the same batch, but not with the same offsets and epochs.
+    pub fn contradicts(&self, other: &Self) -> bool {
+        let last = |end: &Self| end.last_batch.map(|last| (last.position, last.crc));
+        last(self) == last(other)
+            && self.header_sum.zip(other.header_sum).is_some_and(|(one, other)| one != other)
     }
 
     pub fn entry_of_last_batch(&self) -> Option<OffsetEntry> {

@@ -9,9 +9,12 @@ use crate::log::format::index::{FileSum, IndexEntry, IndexSums, OffsetEntry, Tim
 use crate::sys::Map;
 
 /// Entries are appended to their file when this many have gathered.
-const BLOCK_ENTRIES: usize = 192;
+const BLOCK_ENTRIES: usize = 160;
 /// The number of entries that stay in memory after they were written, for the readers near the end of the log.
 const KEPT_ENTRIES: usize = 32;
+/// The room for the entries of a busy segment. A buffer that one thread grows and another shrinks for each block would leave the allocator
+/// with three times as much in freed pieces.
+const BUFFER_ENTRIES: usize = 256;
 /// The smallest size of a page.
 const PAGE_BYTES: usize = 4096;
 
@@ -75,8 +78,17 @@ impl Indexes {
 
     /// Frees the entries that are also in the files.
     pub fn free_stored(&self) {
-        self.offsets.write().keep_stored(0);
-        self.times.write().keep_stored(0);
+        self.shrink_to(0);
+    }
+
+    /// Frees the room for more entries.
+    pub fn finish(&self) {
+        self.shrink_to(KEPT_ENTRIES);
+    }
+
+    fn shrink_to(&self, count: usize) {
+        self.offsets.write().keep_stored(count, count);
+        self.times.write().keep_stored(count, count);
     }
 }
 
@@ -132,6 +144,9 @@ impl<E: IndexEntry> Index<E> {
     /// Adds an entry, unless a rebuild has found it already.
     pub fn push(&mut self, entry: E) {
         if self.recent.last().is_none_or(|last| entry.follows(last)) {
+            if self.recent.len() == KEPT_ENTRIES {
+                self.recent.reserve_exact(BUFFER_ENTRIES - KEPT_ENTRIES);
+            }
             self.recent.push(entry);
             self.unstored += 1;
         }
@@ -146,12 +161,12 @@ impl<E: IndexEntry> Index<E> {
     pub fn note_stored(&mut self, bytes: &[u8]) {
         self.stored = self.stored.map(|stored| stored.followed_by(bytes));
         self.unstored -= bytes.len() / E::BYTES;
-        self.keep_stored(KEPT_ENTRIES);
+        self.keep_stored(KEPT_ENTRIES, BUFFER_ENTRIES);
     }
 
-    fn keep_stored(&mut self, count: usize) {
+    fn keep_stored(&mut self, count: usize, capacity: usize) {
         self.recent.drain(..self.recent.len().saturating_sub(self.unstored + count));
-        self.recent.shrink_to(count);
+        self.recent.shrink_to(capacity);
     }
 
     /// Begins an empty file with rebuilt entries. Those of later appends stay.

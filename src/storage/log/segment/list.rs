@@ -1,15 +1,17 @@
 //! The format of `ketcd-segments`, in which a log writes down what it has (rule S17).
 //!
 //! Each line is a CRC-32C in 8 hex digits, a space, and the JSON that it covers. The first line is the [`Header`], and each other one a
-//! [`Row`]. The list ends before the first bad line, so every beginning of the file is a true list. Readers ignore unknown fields.
+//! [`Row`] or [`Notes`]. The list ends before the first bad line, so every beginning of the file is a true list.
+//! Readers ignore unknown fields.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::end::SegmentEnd;
-use crate::log::format::index::IndexSums;
+use crate::log::format::index::{FileSum, IndexSums};
 use crate::types::TopicId;
 use crate::types::checksum::crc32c;
 
@@ -41,8 +43,8 @@ pub(in crate::log) struct Row {
     pub indexes: IndexSums,
     /// The leader epochs of these batches, and their start offsets. `leader-epoch-checkpoint` has only those of synced batches.
     pub epochs: Vec<(i32, i64)>,
-    /// How many transactions these batches abort, if that is known.
-    pub aborted: Option<usize>,
+    /// The sum of the `.txnindex` for these batches, if that is known.
+    pub aborted: Option<FileSum>,
 }
 
 impl Row {
@@ -51,11 +53,48 @@ impl Row {
     }
 }
 
+/// Facts about the whole log. Each replaces the one in earlier lines, and may be lower than the true one.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::log) struct Notes {
+    /// It counts if its checkpoint is damaged.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub log_start: Option<i64>,
+    /// The first offset that was never cleaned. Its checkpoint has no checksum.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cleaned: Option<i64>,
+    /// The offset after the last tombstone or marker that compaction has removed (rule F9).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub removed_end: Option<i64>,
+    /// The newest leader epoch, noted before its first batch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub epoch: Option<i32>,
+    /// The base offset of the last segment to which a follower has appended after a gap, noted before that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub segment_with_gaps: Option<i64>,
+}
+
+impl Notes {
+    pub fn encode(self) -> Vec<u8> {
+        Line::Notes(self).encode()
+    }
+
+    fn or(self, earlier: Self) -> Self {
+        Self {
+            log_start: self.log_start.or(earlier.log_start),
+            cleaned: self.cleaned.or(earlier.cleaned),
+            removed_end: self.removed_end.or(earlier.removed_end),
+            epoch: self.epoch.or(earlier.epoch),
+            segment_with_gaps: self.segment_with_gaps.or(earlier.segment_with_gaps),
+        }
+    }
+}
+
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Line {
     Header(Header),
     Row(Row),
+    Notes(Notes),
 }
 
 impl Line {
@@ -78,7 +117,8 @@ impl Line {
 pub(in crate::log) struct Rows {
     /// By base offset and position. A later line replaces an earlier one.
     rows: BTreeMap<(i64, u32), Row>,
-    /// The number of rows in the file, including replaced ones.
+    pub notes: Notes,
+    /// The number of rows and notes in the file, including replaced ones.
     pub lines: usize,
     /// Whether the file has bytes that do not count.
     pub has_rest: bool,
@@ -94,6 +134,10 @@ impl Rows {
                     list.rows.insert((row.end.base_offset, row.end.position), row);
                     list.lines += 1;
                 }
+                (1.., Some(Line::Notes(notes))) => {
+                    list.notes = notes.or(list.notes);
+                    list.lines += 1;
+                }
                 _ => return Self { has_rest: true, ..list },
             }
         }
@@ -102,6 +146,9 @@ impl Rows {
 
     pub fn encode(&self, header: Header) -> Vec<u8> {
         let mut file = header.encode();
+        if self.notes != Notes::default() {
+            file.extend(self.notes.encode());
+        }
         file.extend(self.rows.values().flat_map(Row::encode));
         file
     }
@@ -117,6 +164,16 @@ impl Rows {
     /// The rows of one segment, the newest first.
     pub fn of_segment(&self, base_offset: i64) -> impl Iterator<Item = &Row> {
         self.rows.range((base_offset, 0)..=(base_offset, u32::MAX)).rev().map(|(_, row)| row)
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &Row> {
+        self.rows.values()
+    }
+
+    /// The last row whose batches are all within `offsets`.
+    pub fn last_within(&self, offsets: Range<i64>) -> Option<&Row> {
+        let candidates = self.rows.range((offsets.start, 0)..(offsets.end, 0));
+        candidates.map(|(_, row)| row).rfind(|row| row.end.offset <= offsets.end)
     }
 
     /// The row whose batches end at `offset`.
@@ -141,7 +198,7 @@ mod tests {
 
     fn row(position: u32) -> Row {
         let end = SegmentEnd { position, offset: position.into(), ..SegmentEnd::of_empty(0) };
-        Row { end, indexes: IndexSums::default(), epochs: vec![(3, 0)], aborted: Some(0) }
+        Row { end, indexes: IndexSums::default(), epochs: vec![(3, 0)], aborted: None }
     }
 
     #[test]

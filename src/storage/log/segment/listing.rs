@@ -1,5 +1,6 @@
 //! Lists the files of a partition's directory.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
@@ -20,7 +21,9 @@ pub(in crate::log) struct Listing {
     /// Offsets of the producer snapshots, ascending.
     pub snapshots: Vec<i64>,
     /// Base offsets of the segments with an index of aborted transactions.
-    pub aborted: Vec<i64>,
+    pub aborted: BTreeSet<i64>,
+    /// Base offsets of the segments with an offset index.
+    pub indexed: BTreeSet<i64>,
     /// Names of files that an interrupted operation left behind.
     pub left_behind: Vec<String>,
 }
@@ -36,7 +39,9 @@ impl Listing {
             } else if let Some(at) = SegmentFile::Snapshot.base_offset(&entry.name) {
                 listing.snapshots.push(at);
             } else if let Some(base) = SegmentFile::TxnIndex.base_offset(&entry.name) {
-                listing.aborted.push(base);
+                listing.aborted.insert(base);
+            } else if let Some(base) = SegmentFile::Index.base_offset(&entry.name) {
+                listing.indexed.insert(base);
             } else if LEFT_BEHIND.iter().any(|suffix| entry.name.ends_with(suffix)) {
                 listing.left_behind.push(entry.name);
             }
@@ -46,7 +51,7 @@ impl Listing {
         Ok(Some(listing))
     }
 
-    /// The log start offset. After a crash, the `recorded` one may be from before a deletion, which renamed files then prove.
+    /// The log start offset. After a crash, the `recorded` one may be from before a deletion, which the list or renamed files prove.
     pub fn log_start(
         &self,
         volume: &Arc<Volume>,
@@ -55,6 +60,7 @@ impl Listing {
         recorded: i64,
         may_have_gaps: bool,
     ) -> io::Result<i64> {
+        let recorded = recorded.max(rows.notes.log_start.unwrap_or_default());
         let Some(&first) = self.bases.first() else { return Ok(recorded) };
         if first <= recorded {
             return Ok(recorded);
@@ -63,9 +69,15 @@ impl Listing {
         let deleted = self.left_behind.iter().filter_map(|name| name.strip_suffix(DELETED_SUFFIX));
         let bases = deleted.filter_map(|name| SegmentFile::Log.base_offset(name));
         let Some(last) = bases.filter(|base| *base < first).max() else { return Ok(recorded) };
+        let path_of = |base| format!("{}{DELETED_SUFFIX}", SegmentFile::Log.path(directory, base));
         if may_have_gaps {
-            // The batches of a compacted segment do not tell where it ended.
-            return Ok(first);
+            // The batches of a compacted segment do not tell where it ended. The cleaner renames files too, but replaces their rows.
+            let Some(row) = rows.last_within(0..first).filter(|row| row.end.offset > recorded) else {
+                return Ok(first);
+            };
+            let is_deleted =
+                volume.file_size(&path_of(row.end.base_offset))? == Some(row.end.position.into());
+            return Ok(if is_deleted { first } else { recorded });
         }
 
         if rows.of_segment(last).any(|row| row.end.offset == first) {
@@ -73,9 +85,13 @@ impl Listing {
         }
 
         // The file is removed only when the checkpoint has the new start offset.
-        let path = format!("{}{DELETED_SUFFIX}", SegmentFile::Log.path(directory, last));
-        let Some(map) = if_present(map_file(volume, &path))? else { return Ok(recorded) };
+        let Some(map) = if_present(map_file(volume, &path_of(last)))? else { return Ok(recorded) };
         Ok(scan(&map, ScanOptions::known(last), |_, _| {})?.end.offset.clamp(recorded, first))
+    }
+
+    /// Whether the `.txnindex` of a segment may have been removed with its other indexes. Without aborted transactions it has none.
+    pub fn lacks_indexes_of(&self, base: i64) -> bool {
+        !self.indexed.contains(&base) && !self.aborted.contains(&base)
     }
 
     pub fn has_unfinished_swap(&self) -> bool {

@@ -1,13 +1,17 @@
 //! One segment of a log: a `.log` file, its map, its sparse index. Readers and the writer share it; reads of bytes take no lock.
 
+pub(super) mod aborted;
 pub(super) mod end;
 mod extension;
+pub(super) mod holes;
 pub(super) mod index;
+pub(super) mod judge;
 pub(super) mod list;
 pub(super) mod listing;
+pub(super) mod raw_batches;
 pub(super) mod scan;
 mod search;
-pub(super) mod verified_ranges;
+mod verified_ranges;
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
@@ -16,14 +20,16 @@ use std::sync::{Arc, Weak};
 use arc_swap::ArcSwapOption;
 use parking_lot::{FairMutex, Mutex};
 
+use self::aborted::Aborted;
+use self::end::SegmentEnd;
+use self::holes::Hole;
 use self::index::{Indexes, NotLoaded};
 use self::scan::Scan;
-use self::verified_ranges::{CheckedRanges, Damage};
+use self::verified_ranges::CheckedRanges;
 use super::background::io_threads::SingleJob;
 use super::error::{ReadError, Unusable};
 use super::format::file_names::SegmentFile;
 use super::format::index::OffsetEntry;
-use super::producers::transactions::AbortedTransaction;
 use crate::sys::{DataFile, Map, SendableFile};
 use crate::types::Millis;
 
@@ -60,8 +66,8 @@ pub(super) struct Segment {
     size_at_last_round: AtomicU32,
     map: ArcSwapOption<Map>,
     pub indexes: Indexes,
-    /// Aborted transactions whose marker is in this segment; `None` while they are only in its `.txnindex`.
-    aborted: Mutex<Option<Vec<AbortedTransaction>>>,
+    aborted: Mutex<Aborted>,
+    listed_end: Mutex<Option<SegmentEnd>>,
     /// Open while the segment is active or has bytes that are not synced.
     file: Mutex<Option<Arc<DataFile>>>,
     /// Open while a reader is behind in this segment. The log's directory keeps it open.
@@ -83,7 +89,7 @@ pub(super) struct Segment {
     pub read_ahead: SingleJob,
     /// Whether the index was compared with all batches.
     index_checked: AtomicBool,
-    damage: ArcSwapOption<Damage>,
+    holes: ArcSwapOption<Vec<Hole>>,
 }
 
 /// Work for a storage thread that a reader has to wait for.
@@ -109,6 +115,7 @@ impl Segment {
         Self {
             largest_timestamp: AtomicI64::new(end.largest.0),
             indexes: Indexes::of(found),
+            listed_end: Mutex::new(Some(end)),
             file: Mutex::new(Some(file)),
             file_bytes: AtomicU32::new(file_bytes),
             sealed: Mutex::new(false),
@@ -126,7 +133,7 @@ impl Segment {
             tail: AtomicU64::new(pack(end_offset - base_offset, position)),
             largest_timestamp: AtomicI64::new(UNKNOWN),
             written_from: AtomicU32::new(position),
-            aborted: Mutex::new(Some(Vec::new())),
+            aborted: Mutex::new(Aborted::NONE),
             file_bytes: AtomicU32::new(position),
             sealed: Mutex::new(true),
             ..Self::default()
@@ -141,6 +148,7 @@ impl Segment {
         Self {
             largest_timestamp: AtomicI64::new(end.largest.0),
             indexes,
+            listed_end: Mutex::new(Some(end)),
             ..Self::sealed(end.base_offset, end.position, end_offset)
         }
     }
@@ -240,19 +248,13 @@ impl Segment {
         *self.sealed.lock()
     }
 
-    /// Adds an aborted transaction whose marker was appended.
-    pub fn add_aborted(&self, transaction: AbortedTransaction) {
-        self.aborted.lock().get_or_insert_default().push(transaction);
+    /// Its end as of its newest row.
+    pub fn listed_end(&self) -> Option<SegmentEnd> {
+        *self.listed_end.lock()
     }
 
-    /// Sets the aborted transactions; `None` if they are only in the segment's `.txnindex`.
-    pub fn set_aborted(&self, transactions: Option<Vec<AbortedTransaction>>) {
-        *self.aborted.lock() = transactions;
-    }
-
-    /// Calls `read` with the aborted transactions, if they are loaded.
-    pub fn with_aborted<T>(&self, read: impl FnOnce(&[AbortedTransaction]) -> T) -> Option<T> {
-        self.aborted.lock().as_deref().map(read)
+    pub fn set_listed_end(&self, end: SegmentEnd) {
+        *self.listed_end.lock() = Some(end);
     }
 
     /// Sets the map of a sealed segment.
@@ -277,7 +279,7 @@ impl Segment {
         // A segment without an open file has written all its other files.
         if self.file.lock().is_none() {
             self.indexes.free_stored();
-            self.aborted.lock().take_if(|transactions| !transactions.is_empty());
+            self.unload_aborted();
         }
         true
     }

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use super::end::SegmentEnd;
+use super::end::{LastBatch, SegmentEnd};
 use super::list::Row;
 use crate::log::format::file_names::SegmentFile;
 use crate::log::format::index::{IndexSums, OffsetEntry, TimeEntry};
@@ -20,8 +20,8 @@ pub(in crate::log) struct ScanOptions {
     pub base_offset: i64,
     /// Batches from this offset on may not be synced: their CRC is checked, and an invalid one ends the scan.
     pub verify_from: i64,
-    /// Epoch of the last batch before the segment.
-    pub epoch: LeaderEpoch,
+    /// The last batch of the segment's newest row.
+    pub listed: Option<LastBatch>,
     /// Whether offsets may be missing, as in a compacted log.
     pub gaps: bool,
     /// No batch ends after this offset.
@@ -36,11 +36,24 @@ impl ScanOptions {
         Self {
             base_offset,
             verify_from: i64::MAX,
-            epoch: LeaderEpoch(-1),
+            listed: None,
             gaps: true,
             end_offset: i64::MAX,
             interval_bytes: u32::MAX,
         }
+    }
+
+    /// Whether the batch at `position` has offsets that can follow the end offset `expected`.
+    pub fn accepts_offsets(&self, position: u32, expected: i64, header: &BatchHeader) -> bool {
+        (header.base_offset == expected || (self.gaps && header.base_offset > expected))
+            && header.next_offset() <= self.end_offset
+            && self
+                .listed_at(position, header)
+                .is_none_or(|listed| listed.next_offset == header.next_offset())
+    }
+
+    fn listed_at(&self, position: u32, header: &BatchHeader) -> Option<LastBatch> {
+        self.listed.filter(|listed| listed.position == position && listed.crc == header.crc)
     }
 }
 
@@ -49,7 +62,7 @@ impl ScanOptions {
 pub(in crate::log) struct Scan {
     /// The end of the last valid batch.
     pub end: SegmentEnd,
-    /// Epoch of the last valid batch, or the given one.
+    /// Epoch of the last valid batch, or -1.
     pub epoch: LeaderEpoch,
     /// The entries in the index files, which `index` and `times` continue.
     pub stored: IndexSums,
@@ -69,6 +82,13 @@ impl Scan {
             times: Vec::new(),
             stopped_by: None,
         }
+    }
+
+    /// The beginning of a scan that knows nothing of the batches before `position`.
+    pub fn within(base_offset: i64, position: u32) -> Self {
+        let header_sum = (position == 0).then_some(0);
+        let end = SegmentEnd { position, header_sum, ..SegmentEnd::of_empty(base_offset) };
+        Self { end, ..Self::of_empty(base_offset) }
     }
 
     /// The result that a scan up to `row` would have.
@@ -109,9 +129,7 @@ pub(in crate::log) fn scan_from(
     options: ScanOptions,
     each: impl FnMut(&BatchHeader, &[u8]),
 ) -> io::Result<Scan> {
-    let mut found = Scan::of_empty(options.base_offset);
-    found.end.position = position;
-    resume(map, found, options, each)
+    resume(map, Scan::within(options.base_offset, position), options, each)
 }
 
 /// As [`scan`], after the batches that are `found` already. Reads none of those.
@@ -121,7 +139,6 @@ pub(in crate::log) fn resume(
     options: ScanOptions,
     mut each: impl FnMut(&BatchHeader, &[u8]),
 ) -> io::Result<Scan> {
-    found.epoch = found.epoch.max(options.epoch);
     let mut present = found.end.position as usize;
     loop {
         let start = found.end.position as usize;
@@ -201,12 +218,12 @@ pub(in crate::log) fn continues(
     options: ScanOptions,
 ) -> Result<(), String> {
     let expected = found.end.offset;
-    let is_in_order = header.base_offset == expected || (options.gaps && header.base_offset > expected);
-    if !is_in_order || header.next_offset() > options.end_offset {
+    if !options.accepts_offsets(found.end.position, expected, header) {
         return Err(format!("base offset {} follows end offset {expected}", header.base_offset));
     }
     let epoch = LeaderEpoch(header.partition_leader_epoch);
-    if epoch < found.epoch {
+    let listed = options.listed_at(found.end.position, header);
+    if epoch < found.epoch || listed.is_some_and(|listed| listed.epoch != epoch.get()) {
         return Err(format!("leader epoch {epoch} follows {}", found.epoch));
     }
     Ok(())

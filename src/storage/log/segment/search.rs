@@ -19,11 +19,14 @@ use crate::sys::Map;
 const HEADER_BYTES: u32 = BATCH_HEADER_BYTES as u32;
 
 impl Segment {
-    /// The position of the batch with `offset`, or the end of the segment if all batches end before it.
+    /// The position of the batch or the hole with `offset`, or the end of the segment if all batches end before it.
     pub fn position_of(self: &Arc<Self>, map: &Map, offset: i64) -> Result<u32, BlockingIo> {
         let (end_offset, end_position) = self.tail();
         if offset >= end_offset {
             return Ok(end_position);
+        }
+        if let Some(hole) = self.hole_ahead_of(offset).filter(|hole| hole.offsets.start <= offset) {
+            return Ok(hole.bytes.start);
         }
         self.walk(map, self.floor(offset)?, offset)
     }
@@ -35,7 +38,7 @@ impl Segment {
             return Ok(0);
         }
         let floor = self.floor_in(&self.indexes.offsets, |entry| entry.relative_offset <= relative)?;
-        Ok(floor.map_or(0, |entry| entry.position))
+        Ok(floor.map_or(0, |entry| entry.position).max(self.end_of_holes_before(offset)))
     }
 
     /// The last entry of one of this segment's indexes for which `holds` is true.
@@ -90,7 +93,7 @@ impl Segment {
             (false, _) => Err(BlockingIo::Check(Arc::clone(self), 0..end_position)),
             (true, true) => Ok(position),
             // The index may have been loaded from a file.
-            (true, false) => self.walk(map, 0, offset),
+            (true, false) => self.walk(map, self.end_of_holes_before(offset), offset),
         }
     }
 

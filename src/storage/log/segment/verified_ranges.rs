@@ -1,36 +1,15 @@
-//! What is known about the records of a segment: the ranges that were checked recently, and its damage.
+//! The ranges of a segment that were checked recently.
 
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use parking_lot::FairMutexGuard;
 
 use super::Segment;
-use crate::log::error::ReadError;
-use crate::log::format::offset;
 use crate::sys::Map;
 
 /// The most ranges per segment. With more readers at different positions, some ranges are checked again.
 const RANGES_MAX: usize = 16;
-
-/// The first damage of a segment.
-#[derive(Debug, Clone)]
-pub(in crate::log) struct Damage {
-    /// Position in the segment's file.
-    pub position: u32,
-    /// The first offset that cannot be read.
-    pub offset: i64,
-    pub reason: Arc<str>,
-}
-
-impl Damage {
-    /// The error of a read that reaches this damage of `segment`.
-    pub fn error(&self, segment: &Segment) -> ReadError {
-        let segment = offset(segment.base_offset());
-        ReadError::Damaged { segment, position: self.position, reason: Arc::clone(&self.reason) }
-    }
-}
 
 /// Disjoint ranges of positions, the newest one last.
 #[derive(Debug, Default)]
@@ -60,22 +39,6 @@ impl CheckedRanges {
 }
 
 impl Segment {
-    /// The start of the damage, if any was found.
-    pub fn damage(&self) -> Option<Arc<Damage>> {
-        self.damage.load_full()
-    }
-
-    /// Stores damage, unless it begins at or after known damage. Returns whether it is stored.
-    pub fn set_damage(&self, damage: Damage) -> bool {
-        let damage = Arc::new(damage);
-        let is_earlier =
-            |known: &Option<Arc<Damage>>| known.as_ref().is_none_or(|known| damage.position < known.position);
-        let before = self
-            .damage
-            .rcu(|known| if is_earlier(known) { Some(Arc::clone(&damage)) } else { known.clone() });
-        is_earlier(&before)
-    }
-
     /// The batches in `range` from the first one that must be checked before it is read; `None` if all were recently appended or
     /// checked.
     pub fn unchecked(&self, range: Range<u32>) -> Option<Range<u32>> {

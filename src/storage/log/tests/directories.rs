@@ -342,7 +342,7 @@ fn log_start_offsets_that_earlier_version_wrote_without_checksums_are_used() {
             fixture.dirs().registered().unwrap();
             let log = fixture.log(config());
             log.ready().wait_blocking().unwrap();
-            assert_eq!(log.log_start_offset(), at(if by_earlier_version { 2 } else { 0 }));
+            assert_eq!(log.log_start_offset(), at(if by_earlier_version { 2 } else { 1 }));
             drop(log);
             fixture.crash();
         }

@@ -71,7 +71,7 @@ fn damage_batch(fixture: &Fixture, offset: i64) {
 fn assert_served_up_to(log: &Arc<Log>, damaged: i64) {
     assert!(matches!(read(log, damaged).wait_blocking(), Err(ReadError::Damaged { .. })));
     assert!(read(log, damaged - 1).wait_blocking().unwrap().size_bytes > VALUE_BYTES);
-    assert_eq!(log.damaged_records().unwrap().from, at(damaged));
+    assert_eq!(log.holes()[0].offsets.start, damaged);
 }
 
 /// Sends the batch at offset 1 from its file to a socket, which is read only after `change`.
@@ -105,7 +105,7 @@ fn damage_that_is_read_ahead_is_not_served_but_the_records_before_it_are() {
     let log = old_log(&mut fixture, config(), BATCHES);
     damage_batch(&fixture, 3);
     read_ahead(&log, 0);
-    assert_eq!(log.damaged_records().unwrap().from, at(3));
+    assert_eq!(log.holes()[0].offsets.start, 3);
     assert_served_up_to(&log, 3);
 }
 

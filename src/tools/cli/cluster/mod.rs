@@ -1,5 +1,6 @@
 //! `ketcd cluster`: shows the state of the cluster; elects leaders; drains, rebalances and unregisters brokers.
 
+mod accept_loss;
 mod drain;
 mod elect;
 mod features;
@@ -42,6 +43,8 @@ commands! {
         Rebalance(rebalance::RebalanceArgs) => rebalance::run,
         /// Elect the preferred leaders, or with --unclean the most complete replica of partitions without a leader
         Elect(elect::ElectArgs) => elect::run,
+        /// Give up the damaged and lost records that no replica has
+        AcceptLoss(accept_loss::AcceptLossArgs) => accept_loss::run,
         /// Remove a stopped broker from the metadata
         Unregister(unregister::UnregisterArgs) => unregister::run,
         /// Show feature levels; finalize them when all brokers are upgraded

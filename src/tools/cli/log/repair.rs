@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use super::{is_segment, lock_to_change};
 use crate::cli::prelude::*;
-use crate::log::repair::{Hole, holes, repair_holes};
+use crate::log::{Hole, repair};
 use crate::sys::Volume;
 use crate::sys::files::read;
 
@@ -42,11 +42,11 @@ struct LostRange {
 impl From<&Hole> for LostRange {
     fn from(hole: &Hole) -> Self {
         Self {
-            segment: hole.segment.get(),
-            position: hole.position,
-            size_bytes: hole.size_bytes,
-            first_offset: hole.from.get(),
-            end_offset: hole.to.get(),
+            segment: hole.segment,
+            position: hole.bytes.start.into(),
+            size_bytes: hole.bytes.len() as u64,
+            first_offset: hole.lost_offsets().start,
+            end_offset: hole.lost_offsets().end,
         }
     }
 }
@@ -72,7 +72,8 @@ pub async fn run(args: RepairArgs) -> Outcome {
 
     let _lock = if args.execute { Some(lock_to_change(root)?) } else { None };
     let volume = Volume::open(root).map_err(cannot)?;
-    let found = holes(&volume, name).map_err(cannot)?;
+    let found = repair::holes(&volume, name, false).map_err(cannot)?;
+    let patches = repair::patches(&volume, name, &found).map_err(cannot)?;
 
     let lost: Vec<LostRange> = found.iter().map(LostRange::from).collect();
     args.output.list(&lost, Table::new(&["SEGMENT", "POSITION", "SIZE", "LOST OFFSETS"]), |it| {
@@ -80,16 +81,16 @@ pub async fn run(args: RepairArgs) -> Outcome {
         let offsets = is_known.then(|| format!("{}-{}", it.first_offset, it.end_offset - 1));
         json!([it.segment, it.position, words::bytes(it.size_bytes), offsets.as_deref().unwrap_or("none")])
     })?;
-    if let Some(hole) = found.iter().find(|hole| hole.may_lose_marker) {
+    if let Some(patch) = patches.iter().find(|patch| patch.may_lose_marker) {
         message!(
             "warning: a transaction was open at offset {}, and its commit or abort may be lost: see \"Records are corrupt\" in docs/failures.md",
-            hole.from
+            patch.hole.offsets.start
         );
     }
 
     let holes = count(found.len(), "damaged range");
     if args.execute {
-        repair_holes(&volume, name, &found).map_err(cannot)?;
+        repair::apply(&volume, name, &patches).map_err(cannot)?;
         message!("{holes} repaired");
     } else {
         message!("dry run: {holes} would be repaired with --execute; nothing was changed");

@@ -1,10 +1,15 @@
 //! `ketcd log verify`: checks every batch (CRC, order of offsets, order of epochs, records) and every index entry against its segment.
 
+use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 
 use super::segments;
 use crate::cli::prelude::*;
+use crate::log::{Hole, repair};
+use crate::records::segments::base_offset;
 use crate::records::segments::verify::{Order, SegmentReport, VerifyOptions, segment};
+use crate::sys::Volume;
+use crate::sys::files::read;
 
 pub use crate::records::segments::verify::walk_records;
 
@@ -59,18 +64,41 @@ pub async fn run(args: VerifyArgs) -> Outcome {
 fn verify(files: &[PathBuf], args: &VerifyArgs) -> Outcome<Vec<SegmentReport>> {
     let options = VerifyOptions { records: args.records, allow_gaps: args.allow_gaps };
     let mut verdicts = Vec::new();
-    let mut directory: Option<&Path> = None;
-    let mut order = Order::default();
     let mut progress = Progress::start();
-    for file in files {
-        if directory != file.parent() {
-            directory = file.parent();
-            order = Order::default();
+    for of_log in files.chunk_by(|one, other| one.parent() == other.parent()) {
+        let directory =
+            of_log.first().and_then(|file| file.parent()).filter(|_| read::is_directory(&args.path));
+        let mut holes = VecDeque::from(directory.map(|it| holes_of(it, args.allow_gaps)).unwrap_or_default());
+        let mut order = Order::default();
+        for file in of_log {
+            let mut verdict = segment(file, &mut order, options)?;
+            // The offsets come first, because only the first problems are printed.
+            let own =
+                std::iter::from_fn(|| holes.pop_front_if(|hole| Some(hole.segment) <= base_offset(file)));
+            verdict.problems.splice(0..0, own.filter_map(|hole| problem_of(&hole)));
+            verdicts.push(verdict);
+            progress.show(|| format!("{} of {} verified", verdicts.len(), count(files.len(), "segment")));
         }
-        verdicts.push(segment(file, &mut order, options)?);
-        progress.show(|| format!("{} of {} verified", verdicts.len(), count(files.len(), "segment")));
     }
     Ok(verdicts)
+}
+
+/// What a broker and `ketcd log repair` find in the log. A file that cannot be read is reported when its batches are.
+fn holes_of(directory: &Path, allows_gaps: bool) -> Vec<Hole> {
+    let find = || {
+        let partition = Volume::open(directory).ok()?;
+        let volume = Volume::open(partition.root().parent()?).ok()?;
+        repair::holes(&volume, partition.root().file_name()?.to_str()?, allows_gaps).ok()
+    };
+
+    // A running broker may have replaced or removed a segment during the first search.
+    let is_suspect = find().is_some_and(|holes| !holes.is_empty());
+    if is_suspect { find().unwrap_or_default() } else { Vec::new() }
+}
+
+fn problem_of(Hole { offsets, reason, .. }: &Hole) -> Option<String> {
+    (!offsets.is_empty())
+        .then(|| format!("offsets {}-{} are damaged: {reason}", offsets.start, offsets.end - 1))
 }
 
 #[cfg(test)]
@@ -138,6 +166,7 @@ mod tests {
         );
         let problems = fixture.problems(false);
         let expected = [
+            "are damaged",
             "crc",
             "leader epoch 0 comes after 7",
             "offset 1 comes again",

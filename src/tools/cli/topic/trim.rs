@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use delete_records_response::DeleteRecordsPartitionResult;
 
 use crate::admin::client::start::Start;
 use crate::admin::topic::usage::UsageQuery;
@@ -26,7 +27,7 @@ pub struct TrimArgs {
     /// First offset to keep: OFFSET, end, -N (keep the last N), @MILLIS, RFC 3339 time, or an age such as 7d
     #[arg(long, value_name = "WHERE", allow_hyphen_values = true, required_unless_present = "unreadable")]
     before: Option<Start>,
-    /// Give up only those records of a tiered topic at these offsets that the bucket has lost
+    /// Give up only those records at these offsets that no replica and no bucket has
     #[arg(long, value_name = "FIRST-LAST", value_parser = offsets, conflicts_with = "before", requires = "partition")]
     unreadable: Option<Range<i64>>,
     /// Only this partition (repeatable)
@@ -108,10 +109,6 @@ async fn plan_trim(
 
 fn plan_giving_up(topic: &MetadataResponseTopic, args: &TrimArgs) -> Outcome<Requests> {
     let offsets = args.unreadable.clone().unwrap_or_default();
-    let request = DeleteRecordsPartition::default()
-        .with_offset(UNREADABLE_OFFSET)
-        .with_unknown_tagged_field(UNREADABLE_TAG, json!(offsets).to_string().into());
-
     let mut requests = Requests::new();
     for &index in &args.partition {
         if topic.partitions.iter().all(|partition| partition.partition_index != index) {
@@ -123,9 +120,38 @@ fn plan_giving_up(topic: &MetadataResponseTopic, args: &TrimArgs) -> Outcome<Req
             offsets.start,
             offsets.end - 1
         );
-        requests.insert(index, request.clone());
+        requests.insert(index, giving_up(&offsets));
     }
     Ok(requests)
+}
+
+/// The request for one partition to give up its unreadable records within `offsets`.
+pub(in crate::cli) fn giving_up(offsets: &Range<i64>) -> DeleteRecordsPartition {
+    DeleteRecordsPartition::default()
+        .with_offset(UNREADABLE_OFFSET)
+        .with_unknown_tagged_field(UNREADABLE_TAG, json!(offsets).to_string().into())
+}
+
+/// Fails if such a request was refused.
+pub(in crate::cli) fn check_given_up(
+    cluster: &Cluster,
+    topic: &str,
+    result: &DeleteRecordsPartitionResult,
+) -> Outcome {
+    let what = format!("{topic}-{} was not trimmed", result.partition_index);
+    if result.error_code == ErrorCode::OffsetOutOfRange.code() {
+        return Err(Error::failure(format!(
+            "{what}: these offsets do not cover a range of unreadable records"
+        ))
+        .help("ketcd cluster health prints the range"));
+    }
+
+    let reason = result.unknown_tagged_fields.get(&UNREADABLE_TAG);
+    cluster.check(
+        what,
+        result.error_code,
+        &reason.map(|text| String::from_utf8_lossy(text).into_owned().into()),
+    )
 }
 
 async fn send(
@@ -148,14 +174,11 @@ async fn send(
     let mut trimmed = Vec::new();
     for response in cluster.call_leaders(topic, request).await? {
         for result in response.topics.iter().flat_map(|topic| &topic.partitions) {
-            let what = format!("{}-{} was not trimmed", args.topic, result.partition_index);
-            if args.unreadable.is_some() && result.error_code == ErrorCode::OffsetOutOfRange.code() {
-                return Err(Error::failure(format!(
-                    "{what}: these offsets do not cover a range of unreadable records"
-                ))
-                .help("ketcd cluster health prints the range"));
+            if args.unreadable.is_some() {
+                check_given_up(cluster, &args.topic, result)?;
             }
 
+            let what = format!("{}-{} was not trimmed", args.topic, result.partition_index);
             cluster.check(what, result.error_code, &None)?;
             trimmed.push(Trimmed { partition: result.partition_index, start_offset: result.low_watermark });
         }

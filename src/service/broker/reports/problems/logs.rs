@@ -1,15 +1,19 @@
 //! Problems of the records in logs: not recovered, corrupt, lost, not compacted, or without a topic.
 
-use std::sync::Arc;
+use std::ops::Range;
 
 use crate::broker::reports::Reports;
 use crate::client::reports::{Message, Problem, ProblemKind};
-use crate::log::{DamagedLog, Stray};
-use crate::replication::{OfflineReason, Partition, Role, Stage};
+use crate::log::{Hole, Stray, Unusable};
+use crate::replication::{OfflineReason, Stage};
+use crate::types::TopicPartition;
 use crate::types::words::{self, count_with_first};
 
 /// Records that seem lost may be on another disk.
 const LOOK_FOR_LOGS: &str = "check that log.dirs is right, and that no other broker has this node.id";
+const ACCEPT: &str = "`ketcd cluster accept-loss` lists all losses, and ends this report";
+/// The most ranges of offsets in one message.
+const LISTED_MAX: usize = 20;
 
 impl Reports {
     pub(super) fn of_logs(&self) -> Vec<Problem> {
@@ -19,15 +23,14 @@ impl Reports {
             problems.extend(stray_logs(&self.strays.strays()));
         }
         problems.extend(self.recovering());
-        problems.extend(damaged_records(&self.cx.log_dirs.damaged()));
+        problems.extend(damaged_records(&self.replicas.holes()));
         problems.extend(self.damaged_last_replicas());
         problems.extend(self.not_compacted());
 
-        // If another broker leads, it may have the records.
-        let mut led = self.troubled();
-        led.retain(|partition| matches!(partition.role(), Role::Leader { .. }));
-        problems.extend(lost_records(&led));
-        problems.extend(lost_logs(&led));
+        let (logs, records): (Vec<_>, Vec<_>) =
+            self.replicas.losses().into_iter().partition(|(_, offsets)| offsets.is_empty());
+        problems.extend(lost_records(&records));
+        problems.extend(lost_logs(&logs));
         problems
     }
 
@@ -60,15 +63,20 @@ impl Reports {
     }
 
     fn damaged_last_replicas(&self) -> Option<Problem> {
-        let mut damaged = self.troubled();
-        damaged.retain(|partition| {
+        let mut damaged = Vec::new();
+        for partition in self.troubled() {
             let is_last_copy = matches!(
                 partition.offline_state(),
                 Some((OfflineReason::Damaged | OfflineReason::Gone, Stage::LastCopy))
             );
-            is_last_copy && partition.log().damage().is_some()
-        });
-        let partitions = count_with_first(damaged.len(), "partition", damaged.first()?.name());
+            let offsets = match partition.log().damage() {
+                Some(Unusable::Corrupt { offsets, .. }) if is_last_copy => *offsets,
+                Some(Unusable::EndMissing { end, known }) if is_last_copy => end.get()..known.get(),
+                _ => continue,
+            };
+            damaged.push((partition.name().clone(), offsets));
+        }
+        let partitions = list_ranges(&damaged, describe_hole)?;
 
         let problem = Message {
             fact: &format!(
@@ -113,29 +121,47 @@ impl Reports {
     }
 }
 
-fn lost_records(led: &[Arc<Partition>]) -> Option<Problem> {
-    let lost = led.iter().filter_map(|partition| Some((partition.name(), partition.lost()?)));
-    let lost: Vec<_> = lost.filter(|(_, missing)| !missing.is_empty()).collect();
-    let (name, missing) = lost.first()?;
-
-    let first = format!("{name} from offset {} to {} or later", missing.from, missing.to.get() - 1);
+fn lost_records(lost: &[(TopicPartition, Range<i64>)]) -> Option<Problem> {
+    let partitions = list_ranges(lost, |offsets| {
+        format!("from offset {} to {} or later", offsets.start, offsets.end - 1)
+    })?;
     let message = Message {
-        fact: &format!("committed records of {} are lost", count_with_first(lost.len(), "partition", first)),
+        fact: &format!("committed records of {partitions} are lost"),
         consequence: "consumers skip these offsets",
-        repair: &format!("{LOOK_FOR_LOGS}. Then produce the records again from their source, if you can"),
+        repair: &format!(
+            "{LOOK_FOR_LOGS}. Then produce the records again from their source, if you can. {ACCEPT}"
+        ),
     };
-    let records = lost.iter().map(|(_, missing)| missing.to.get().abs_diff(missing.from.get())).sum();
+    let records = lost.iter().map(|(_, offsets)| offsets.end.abs_diff(offsets.start)).sum();
     Some(Problem { kind: ProblemKind::LostRecords, count: records, text: message.to_string() })
 }
 
-fn lost_logs(led: &[Arc<Partition>]) -> Option<Problem> {
-    let gone: Vec<_> = led.iter().filter(|it| it.lost().is_some_and(|missing| missing.is_empty())).collect();
-    let partitions = count_with_first(gone.len(), "partition", gone.first()?.name());
+/// The number of partitions, and the first of their ranges.
+fn list_ranges<T>(ranges: &[(TopicPartition, T)], describe: impl Fn(&T) -> String) -> Option<String> {
+    let mut listed: Vec<_> =
+        ranges.iter().take(LISTED_MAX).map(|(name, range)| format!("{name} {}", describe(range))).collect();
+    if ranges.len() > LISTED_MAX {
+        listed.push(format!("{} more", ranges.len() - LISTED_MAX));
+    }
+    (!ranges.is_empty())
+        .then(|| format!("{} ({})", words::count(partitions_of(ranges), "partition"), listed.join(", ")))
+}
+
+fn partitions_of<T>(ranges: &[(TopicPartition, T)]) -> usize {
+    ranges.chunk_by(|(one, _), (other, _)| one == other).count()
+}
+
+fn describe_hole(Range { start, end }: &Range<i64>) -> String {
+    if start < end { format!("from offset {start} to before {end}") } else { format!("at offset {start}") }
+}
+
+fn lost_logs(gone: &[(TopicPartition, Range<i64>)]) -> Option<Problem> {
+    let partitions = count_with_first(gone.len(), "partition", &gone.first()?.0);
 
     let problem = Message {
         fact: &format!("this broker has found no log for {partitions}, and no other replica has one"),
         consequence: "any records that were there are lost",
-        repair: &format!("{LOOK_FOR_LOGS}. Then produce the records again from their source, except those that a tiered topic still has"),
+        repair: &format!("{LOOK_FOR_LOGS}. Then produce the records again from their source, except those that a tiered topic still has. {ACCEPT}"),
     }
     .of(ProblemKind::LostLogs, gone.len());
     Some(problem)
@@ -155,42 +181,28 @@ fn stray_logs(strays: &[Stray]) -> Option<Problem> {
     Some(problem)
 }
 
-fn damaged_records(damaged: &[DamagedLog]) -> Option<Problem> {
-    let DamagedLog { partition, from, until, reason, .. } = damaged.first()?;
-    let first = if from < until {
-        format!("{partition} from offset {from} to before {until}")
-    } else {
-        format!("{partition} at offset {from}")
-    };
+fn damaged_records(holes: &[(TopicPartition, Hole)]) -> Option<Problem> {
+    let (_, first) = holes.first()?;
+    let partitions = list_ranges(holes, |hole| describe_hole(&hole.offsets))?;
 
     let problem = Message {
-        fact: &format!("records of {} are damaged: {reason}", count_with_first(damaged.len(), "partition", first)),
-        consequence: "they are not served, and are fetched again as soon as another replica is in sync",
-        repair: "without such a replica, first lower local.retention.ms if the topic is tiered. If the damage stays, stop the broker, and \
-                 remove the damaged batches with `ketcd log repair`",
+        fact: &format!("records of {partitions} are damaged: {}", first.reason),
+        consequence: "consumers of this replica stop there. It fetches the records again as soon as another replica can serve them",
+        repair: "without such a replica, check the owner and the mode of the files, and lower local.retention.ms if the topic is tiered. \
+                 If the damage stays, `ketcd cluster accept-loss` gives these records up",
     }
-    .of(ProblemKind::DamagedRecords, damaged.len());
+    .of(ProblemKind::DamagedRecords, partitions_of(holes));
     Some(problem)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{Offset, TopicPartition};
 
     #[test]
-    fn damage_after_the_last_record_of_a_segment_is_named_by_one_offset() {
-        for (until, expected) in [(9, "t-0 from offset 7 to before 9"), (7, "t-0 at offset 7")] {
-            let damaged = DamagedLog {
-                partition: TopicPartition::from_directory_name("t-0").unwrap(),
-                segment: Offset::ZERO,
-                from: Offset::new(7).unwrap(),
-                until: Offset::new(until).unwrap(),
-                reason: "a checksum is wrong".into(),
-            };
-
-            let text = damaged_records(&[damaged]).unwrap().text;
-            assert!(text.contains(expected), "{text}");
-        }
+    fn each_hole_is_listed_and_one_without_records_is_named_by_one_offset() {
+        let name = TopicPartition::from_directory_name("t-0").unwrap();
+        let listed = list_ranges(&[(name.clone(), 3..5), (name, 7..7)], describe_hole);
+        assert_eq!(listed.unwrap(), "1 partition (t-0 from offset 3 to before 5, t-0 at offset 7)");
     }
 }

@@ -22,9 +22,9 @@ use crate::log::background::io_threads::Work;
 use crate::log::error::{ReadError, Unusable};
 use crate::log::format::file_names::SegmentFile;
 use crate::log::format::offset;
+use crate::log::segment::holes::{Hole, HoleKind};
 use crate::log::segment::index::NotLoaded;
 use crate::log::segment::scan::next_position;
-use crate::log::segment::verified_ranges::Damage;
 use crate::log::segment::{BlockingIo, Segment};
 use crate::sys::{FilesOfSlices, Map, MappedFile};
 use crate::types::{MaybeFuture, Offset};
@@ -193,13 +193,46 @@ impl Log {
             Ok(()) => Ok(()),
             // It was deleted meanwhile: the next attempt sees the new segments.
             Err(error) if error.kind() == ErrorKind::NotFound && !self.has_segment(segment) => Ok(()),
-            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::InvalidData) => {
-                let offset = segment.base_offset();
-                let reason = error.to_string().into();
-                Err(self.mark_damaged(segment, Damage { position: 0, offset, reason }))
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                Err(self.note_bad_file(segment, HoleKind::MissingFile, &error))
+            }
+            Err(error) if error.kind() == ErrorKind::InvalidData => {
+                Err(self.note_bad_file(segment, HoleKind::UnreadableFile, &error))
             }
             Err(error) => Err(self.log_dir().write_error("open of a segment", error).into()),
         }
+    }
+
+    fn note_bad_file(&self, segment: &Segment, kind: HoleKind, error: &io::Error) -> ReadError {
+        let base = segment.base_offset();
+        let reason = format!("{}: {error}", SegmentFile::Log.name(base));
+        let hole = Hole {
+            segment: base,
+            bytes: 0..segment.size_bytes(),
+            offsets: base..segment.end_offset(),
+            kind,
+            reason,
+        };
+        self.note_holes(segment, vec![hole.clone()]);
+        hole.error()
+    }
+
+    /// Forgets the holes of files that can be opened again, for example with another owner.
+    pub fn retry_bad_files(self: &Arc<Self>) -> MaybeFuture<Result<(), ReadError>> {
+        self.when_open(Work::Read, |log| {
+            let is_of_file =
+                |hole: &Hole| matches!(hole.kind, HoleKind::MissingFile | HoleKind::UnreadableFile);
+            for segment in
+                log.segments().unwrap_or_default().iter().filter(|segment| segment.size_bytes() > 0)
+            {
+                if segment.holes().iter().any(is_of_file)
+                    && log.load(segment, || log.open_segment(segment)).is_ok()
+                {
+                    segment.set_holes(Vec::new());
+                }
+            }
+            Ok(())
+        })
     }
 
     /// Maps a sealed segment and its offset index. Blocks on the disk.
@@ -208,14 +241,19 @@ impl Log {
         let volume = &self.log_dir().volume;
         let end_position = segment.size_bytes();
         let base = segment.base_offset();
-        let file = volume.open_file(&SegmentFile::Log.path(&directory, base))?;
+        let file = volume.open_file(&SegmentFile::Log.path(&directory, base)).map_err(|error| match error
+            .kind()
+        {
+            ErrorKind::PermissionDenied => io::Error::new(ErrorKind::InvalidData, error),
+            _ => error,
+        })?;
         if file.size()? < u64::from(end_position) {
             return Err(io::Error::new(ErrorKind::InvalidData, "a segment is shorter than it was"));
         }
         let map = file.map(end_position as usize)?;
 
         if segment.with_aborted(|_| ()).is_none() {
-            load_aborted(self, segment)?;
+            load_aborted(self, &self.segments().unwrap_or_default(), segment)?;
         }
 
         segment.set_map(map);
@@ -258,7 +296,9 @@ impl Log {
                 // Return the batches that are available instead of waiting for more.
                 Err(_) if read.size_bytes > 0 => break,
                 // A batch header is unreadable: check the whole segment once.
-                Err(BlockingIo::Failed(ReadError::Damaged { .. })) if segment.damage().is_none() => {
+                Err(BlockingIo::Failed(ReadError::Damaged { position, .. }))
+                    if !segment.has_hole_at(position) =>
+                {
                     return Err(BlockingIo::Check(Arc::clone(segment), 0..segment.size_bytes()));
                 }
                 Err(need) => return Err(need),
@@ -281,12 +321,11 @@ impl Log {
         let file = segment.sendable_file();
         let (end_offset, end_position) = segment.tail();
 
-        let damage = segment.damage();
-        let damage = damage.as_deref();
-        if let Some(damage) = damage
-            && position.map_or(from >= damage.offset, |position| position >= damage.position)
+        let hole = segment.hole_ahead_of(from);
+        if let Some(hole) = &hole
+            && position.map_or(from >= hole.offsets.start, |position| position >= hole.bytes.start)
         {
-            return Err(BlockingIo::Failed(damage.error(segment)));
+            return Err(BlockingIo::Failed(hole.error()));
         }
         if end_position == 0 {
             return Ok(ReadOn::More);
@@ -300,8 +339,8 @@ impl Log {
 
         // `bound` is the position of `end`; `limit` below is the position of `max_bytes`.
         let bound = if end >= end_offset { end_position } else { segment.position_of(&map, end)? };
-        let (bound, end) = match damage {
-            Some(damage) if damage.position <= bound => (damage.position, damage.offset),
+        let (bound, end) = match &hole {
+            Some(hole) if hole.bytes.start <= bound => (hole.bytes.start, hole.offsets.start),
             _ => (bound, end),
         };
 
@@ -311,7 +350,10 @@ impl Log {
         let probed = bound.min(limit);
         segment.probe(&map, position..probed)?;
         let (mut cut, mut next_offset) = if bound <= limit {
-            (bound.max(position), (bound == end_position).then_some(end_offset).or(Some(end)))
+            (
+                bound.max(position),
+                (bound == end_position && hole.is_none()).then_some(end_offset).or(Some(end)),
+            )
         } else {
             segment.boundary_before(&map, position, limit)?
         };
@@ -326,6 +368,10 @@ impl Log {
             segment.probe(&map, probed.max(position)..cut)?;
             if let Some(unchecked) = segment.unchecked(position..cut) {
                 return Err(BlockingIo::Check(Arc::clone(segment), unchecked));
+            }
+            if segment.hole_ahead_of(from) != hole {
+                // Another thread has just judged the segment, which counts as checked since.
+                return Err(BlockingIo::Check(Arc::clone(segment), position..cut));
             }
             let chunk = map
                 .slice(position as usize..cut as usize)
@@ -345,10 +391,8 @@ impl Log {
             });
         }
 
-        let wants_more = damage.is_none()
-            && cut == end_position
-            && end > end_offset
-            && read.size_bytes < options.max_bytes;
+        let wants_more =
+            hole.is_none() && cut == end_position && end > end_offset && read.size_bytes < options.max_bytes;
         Ok(if wants_more { ReadOn::More } else { ReadOn::Done })
     }
 

@@ -37,7 +37,11 @@ pub(super) fn open_clean(log: &Arc<Log>, base: i64, position: u32) -> io::Result
     }
 
     let rows = log.read_rows()?;
-    let row = log.row_to_resume(&file, rows.at(base, position))?;
+    // The row stays if only the last batch differs: it is the evidence of that damage.
+    let row = match rows.at(base, position) {
+        Some(row) if log.has_indexes_of(row)? => Some(row),
+        _ => None,
+    };
     let listed = row.map_or(0, |row| row.end.position);
     log.retain_rows(|row| (row.end.base_offset, row.end.position) <= (base, listed))?;
 
@@ -81,6 +85,7 @@ fn end_without_row(log: &Log, active: &Segment, map: &Map) -> io::Result<Scan> {
         // A batch is damaged, which its readers will find.
         found.end.position = active.size_bytes();
         found.end.last_batch = None;
+        found.end.header_sum = None;
     }
     Ok(found)
 }

@@ -2,6 +2,7 @@
 
 mod clean;
 mod close;
+mod scrub;
 mod unsynced;
 
 pub(in crate::log) mod damage;

@@ -7,6 +7,7 @@ use ketcd_base::{debug, warn};
 
 use super::clean::open_clean;
 use super::replay::{load_producers, remove_snapshots};
+use super::sealed::missing_before;
 use super::swap;
 use super::unsynced::{RecoveryOptions, recover_segments};
 use crate::log::background::io_threads::SingleJob;
@@ -23,7 +24,7 @@ use crate::log::partition_log::writer::{Writer, jitter_ms};
 use crate::log::partition_log::writer_queue::Closed;
 use crate::log::producers::Producers;
 use crate::log::segment::Segment;
-use crate::log::segment::list::Rows;
+use crate::log::segment::list::{Notes, Rows};
 use crate::log::segment::listing::Listing;
 use crate::log::segment::scan::Scan;
 use crate::sys::DataFile;
@@ -48,7 +49,9 @@ pub(in crate::log) fn open(
     segments.push(Arc::clone(&writer.segment));
     let size = segments.iter().map(|segment| u64::from(segment.size_bytes())).sum();
     log.size_bytes.store(size, Ordering::Relaxed);
-    log.mark_missing(&mut segments);
+    if let Some(missing) = missing_before(log, first_offset(&segments).get()) {
+        segments.insert(0, missing);
+    }
     log.set_segments(Some(segments));
     log.recovered.store(true, Ordering::Release);
 
@@ -144,6 +147,7 @@ pub(in crate::log) fn writer_after(log: &Log, file: Arc<DataFile>, found: Scan, 
         created_ms: log.log_dir().clock.latest_ms(),
         jitter_ms: jitter_ms(&log.config()),
         next_point: end.position.saturating_add(log.log_dir().options.point_interval_bytes),
+        noted: Notes::default(),
         background_job: SingleJob::default(),
         when_closed: None,
     }
@@ -227,7 +231,7 @@ fn recover(log: &Arc<Log>, accepts_damage: bool, has_readers: bool) -> Result<Op
     Ok(recovered)
 }
 
-/// Raises a start offset that was not on the disk yet when the segments before it were removed. Their renamed files are still there.
+/// Raises a start offset whose checkpoint is outdated or damaged: the list has it, or renamed files show which segments were removed.
 fn raise_start_past_deleted(log: &Log, listing: &Listing, rows: &Rows) -> Result<(), FileError> {
     let recorded = log.log_start_offset().get();
     let start =

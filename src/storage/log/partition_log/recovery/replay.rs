@@ -19,11 +19,13 @@ use crate::log::partition_log::writer::Writer;
 use crate::log::producers::transactions::{self, AbortedTransaction, OngoingTransactions};
 use crate::log::producers::{Producers, snapshot};
 use crate::log::segment::Segment;
+use crate::log::segment::aborted::{Aborted, sum_of};
 use crate::log::segment::list::Rows;
 use crate::log::segment::listing::Listing;
 use crate::log::segment::scan::{ScanOptions, scan_from};
 use crate::protocol::records::batch::BATCH_HEADER_BYTES;
 use crate::protocol::records::marker::EndMarker;
+use crate::sys::files::small_file::if_present;
 use crate::types::Millis;
 
 /// The state at an offset of the log, while batches are read.
@@ -53,14 +55,17 @@ impl<'a> Replay<'a> {
     ) -> io::Result<Vec<AbortedTransaction>> {
         let mut aborted = Vec::new();
         if segment.base_offset() < from {
-            // The file was written for the newest point, whose records may be gone. Without a count, a higher offset is damage.
+            // The file was written for the newest point, whose records may be gone. Without a sum, a higher offset is damage.
             let listed = self.rows.ending_at(from).and_then(|row| row.aborted);
             let newest = segment.end_offset().max(listing.snapshots.last().copied().unwrap_or_default());
             aborted = read_aborted(log, segment, if listed.is_some() { i64::MAX } else { newest })?;
             aborted.retain(|transaction| transaction.last_offset < from);
 
-            if listed.is_some_and(|listed| listed != aborted.len()) {
-                return Err(io::Error::new(ErrorKind::InvalidData, "a .txnindex is missing or incomplete"));
+            if listed.map_or_else(
+                || listing.lacks_indexes_of(segment.base_offset()),
+                |listed| listed != sum_of(&aborted),
+            ) {
+                return Err(io::Error::new(ErrorKind::InvalidData, "a .txnindex is missing or has changed"));
             }
         }
 
@@ -129,24 +134,42 @@ fn load(
     for segment in segments {
         let has_index = listing.aborted.contains(&segment.base_offset());
         if segment.end_offset() <= from {
-            segment.set_aborted((!has_index).then(Vec::new));
+            segment.set_aborted(stored_aborted(segment, listing, rows));
+            if segment.are_aborted_unknown() && segment.listed_end().is_some() {
+                // Recovery has rebuilt the other indexes, so the next opening would not notice.
+                load_aborted(log, segments, segment)?;
+            }
             continue;
         }
         let aborted = replay.continue_index(log, segment, listing, from)?;
         let is_outdated = has_index || !aborted.is_empty();
-        segment.set_aborted(Some(aborted));
+        segment.set_aborted(Aborted::Loaded(aborted));
         if is_outdated {
             log.store_aborted(segment, i64::MAX)?;
+            log.update_row(segment)?;
         }
     }
     let active = &writer.segment;
-    active.set_aborted(Some(replay.continue_index(log, active, listing, from)?));
+    active.set_aborted(Aborted::Loaded(replay.continue_index(log, active, listing, from)?));
     let Replay { mut producers, undecided, .. } = replay;
     log.set_undecided(undecided);
     if from < writer.end.offset {
         producers.expire(log.producers_expire_before(log.log_dir().clock.earliest_ms()));
     }
     Ok(producers)
+}
+
+/// Where the aborted transactions of a sealed segment are, without reading a file.
+fn stored_aborted(segment: &Segment, listing: &Listing, rows: &Rows) -> Aborted {
+    let base = segment.base_offset();
+    match rows.at(base, segment.size_bytes()).and_then(|row| row.aborted) {
+        _ if segment.size_bytes() == 0 => Aborted::NONE,
+        Some(sum) if sum.bytes == 0 => Aborted::NONE,
+        Some(sum) => Aborted::InFile(Some(sum)),
+        None if listing.aborted.contains(&base) => Aborted::InFile(None),
+        None if listing.lacks_indexes_of(base) => Aborted::Unknown,
+        None => Aborted::NONE,
+    }
 }
 
 /// Reads the newest valid snapshot up to `end` and its offset. Removes those that are no longer needed.
@@ -160,8 +183,8 @@ fn load_snapshot(log: &Log, listing: &Listing, rows: &Rows, end: i64) -> io::Res
         if !offsets.contains(&at) {
             remove_snapshot(log, at)?;
         } else if loaded.is_none() {
-            let file = log_dir.volume.read(&SegmentFile::Snapshot.path(&log.directory(), at))?;
-            loaded = file.and_then(|file| snapshot::decode(&file)).map(|producers| (at, producers));
+            loaded = snapshot::decode(&log.read_derived(SegmentFile::Snapshot, at)?)
+                .map(|producers| (at, producers));
             keep_or_remove(log, &mut points, at, loaded.is_some())?;
         } else if listing.bases.binary_search(&at).is_err() {
             keep_or_remove(log, &mut points, at, rows.ending_at(at).is_some())?;
@@ -189,34 +212,60 @@ pub(in crate::log) fn remove_snapshot(log: &Log, at: i64) -> io::Result<()> {
     gate::remove_other_file(&log.log_dir().volume, &SegmentFile::Snapshot.path(&log.directory(), at))
 }
 
-/// Loads the aborted transactions of a sealed segment from its `.txnindex`. Rebuilds a damaged one from the batches, if the producer
-/// snapshot at the segment's base offset is valid.
-pub(in crate::log) fn load_aborted(log: &Log, segment: &Segment) -> io::Result<()> {
+/// Loads the aborted transactions of one of the sealed `segments` from its `.txnindex`. Rebuilds one that is missing or has changed.
+pub(in crate::log) fn load_aborted(
+    log: &Log,
+    segments: &[Arc<Segment>],
+    segment: &Segment,
+) -> io::Result<()> {
+    let is_expected = |read: &[_]| segment.aborted_sum().map_or(!read.is_empty(), |sum| sum == sum_of(read));
     match read_aborted(log, segment, segment.end_offset()) {
-        Err(error) if error.kind() == ErrorKind::InvalidData => rebuild_aborted(log, segment, error),
-        read => read.map(|aborted| segment.set_aborted(Some(aborted))),
-    }
-}
-
-fn rebuild_aborted(log: &Log, segment: &Segment, error: io::Error) -> io::Result<()> {
-    warn!(partition = %log.partition(), %error, "the index of aborted transactions is rebuilt");
-    let path = SegmentFile::Snapshot.path(&log.directory(), segment.base_offset());
-    let bytes = log.log_dir().volume.read(&path)?.unwrap_or_default();
-    let producers = snapshot::decode(&bytes).ok_or(error)?;
-
-    let aborted = Replay::new(log, &Rows::default(), producers).read(log, segment, segment.base_offset())?;
-    segment.set_aborted(Some(aborted));
-
-    // Otherwise each opening of the segment would repeat the scan.
-    if let Some(_files) = segment.indexes.lock_files() {
-        log.report_optional(log.store_aborted(segment, i64::MAX));
+        Ok(read) if is_expected(&read) => segment.set_aborted(Aborted::Loaded(read)),
+        Err(error) if error.kind() != ErrorKind::InvalidData => return Err(error),
+        _ => rebuild_aborted(log, segments, segment)?,
     }
     Ok(())
 }
 
+fn rebuild_aborted(log: &Log, segments: &[Arc<Segment>], segment: &Segment) -> io::Result<()> {
+    let earlier = || segments.iter().filter(|other| other.base_offset() < segment.base_offset());
+    let bases = earlier().map(|other| other.base_offset()).chain([segment.base_offset()]);
+    let (from, producers) = first_valid_snapshot(log, bases.rev())?.unwrap_or_default();
+
+    let no_rows = Rows::default();
+    let mut replay = Replay::new(log, &no_rows, producers);
+    for other in earlier() {
+        // Retention may have removed it since.
+        if_present(replay.read(log, other, from))?;
+    }
+    let aborted = replay.read(log, segment, from)?;
+    if !aborted.is_empty() {
+        warn!(partition = %log.partition(), segment = segment.base_offset(), "the index of aborted transactions is rebuilt");
+    }
+    segment.set_aborted(Aborted::Loaded(aborted));
+
+    // Otherwise each opening of the segment would repeat the scan.
+    if let Some(_files) = segment.indexes.lock_files() {
+        log.report_optional(log.store_aborted(segment, i64::MAX).and_then(|()| log.update_row(segment)));
+    }
+    Ok(())
+}
+
+fn first_valid_snapshot(
+    log: &Log,
+    offsets: impl Iterator<Item = i64>,
+) -> io::Result<Option<(i64, Producers)>> {
+    for at in offsets {
+        if let Some(producers) = snapshot::decode(&log.read_derived(SegmentFile::Snapshot, at)?) {
+            return Ok(Some((at, producers)));
+        }
+    }
+    Ok(None)
+}
+
 fn read_aborted(log: &Log, segment: &Segment, end: i64) -> io::Result<Vec<AbortedTransaction>> {
     let path = SegmentFile::TxnIndex.path(&log.directory(), segment.base_offset());
-    let bytes = log.log_dir().volume.read(&path)?.unwrap_or_default();
+    let bytes = log.read_derived(SegmentFile::TxnIndex, segment.base_offset())?;
     transactions::decode_index(&bytes, segment.base_offset(), end)
         .ok_or_else(|| io::Error::new(ErrorKind::InvalidData, format!("{path} is damaged")))
 }

@@ -10,6 +10,8 @@ use crate::log::format::index;
 use crate::log::log_dir::gate::{self, Permit};
 use crate::log::partition_log::Log;
 use crate::log::segment::Segment;
+use crate::log::segment::holes::Hole;
+use crate::log::segment::judge::judge;
 use crate::log::segment::list::Rows;
 use crate::log::segment::scan::{Scan, map_segment, next_position};
 use crate::protocol::records::batch::BatchHeader;
@@ -30,12 +32,42 @@ pub(super) fn sealed_before(
         remove_foreign_batches(log, *base, *end)?;
         let path = SegmentFile::Log.path(&directory, *base);
         let size = u32::try_from(volume.file_size(&path)?.unwrap_or_default()).unwrap_or(u32::MAX);
-        segments.push(Arc::new(match rows.at(*base, size) {
+        let segment = match rows.at(*base, size) {
             Some(row) => Segment::sealed_after(Scan::at(row), *end),
             None => Segment::sealed(*base, size, *end),
-        }));
+        };
+
+        let listed = rows.last_within(*base..*end).map(|row| (row.end.base_offset, row.end.position));
+        if size == 0 || listed > Some((*base, size)) {
+            judge_end(log, rows, &segment, *end)?;
+        }
+        segments.push(Arc::new(segment));
     }
     Ok(segments)
+}
+
+/// Finds the holes after the last intact row of a segment that may be cut, or followed by a missing one.
+fn judge_end(log: &Log, rows: &Rows, segment: &Segment, end: i64) -> io::Result<()> {
+    let base = segment.base_offset();
+    let file = log.log_dir().volume.open_file(&SegmentFile::Log.path(&log.directory(), base))?;
+    let start =
+        log.row_to_resume(&file, rows.of_segment(base))?.map_or_else(|| Scan::of_empty(base), Scan::at);
+
+    let map = file.map(segment.size_bytes() as usize)?;
+    log.note_holes(segment, judge(&map, start, Some(end), log.evidence(rows), |_| {})?.holes);
+    Ok(())
+}
+
+/// A segment without a file for the records between the log start offset and the `first` segment, if there were any.
+pub(super) fn missing_before(log: &Log, first: i64) -> Option<Arc<Segment>> {
+    let start = log.log_start_offset().get();
+    if first <= start {
+        return None;
+    }
+
+    let segment = Segment::sealed(start, 0, first);
+    log.note_holes(&segment, vec![Hole::before_first_segment(start..first)]);
+    Some(Arc::new(segment))
 }
 
 /// Removes batches that another broker appended to the segment at `base`, which ends where the one at `end` begins. On a file system without

@@ -28,7 +28,9 @@ use crate::log::partition_log::writer_queue::WriterState;
 use crate::log::producers::transactions::decode_index;
 use crate::log::removal_reason::RemovalReason;
 use crate::log::segment::Segment;
+use crate::log::segment::aborted::Aborted;
 use crate::log::segment::end::SegmentEnd;
+use crate::log::segment::list::Row;
 use crate::log::segment::scan::{Scan, ScanOptions, map_file, scan};
 use crate::protocol::records::batch::BatchHeader;
 use crate::sys::files::small_file::if_present;
@@ -47,6 +49,8 @@ pub(in crate::log) struct CleanedSegment {
     pub times: Vec<u8>,
     /// It replaces one segment and has all its markers. The `.txnindex` then stays, because aborted records may be left.
     pub keeps_txn_index: bool,
+    /// The offset after the last tombstone or marker that has expired in it.
+    pub removed_end: Option<i64>,
 }
 
 /// Replaces `sources`, which are adjacent in the log, by `cleaned`. The caller holds the log's writer.
@@ -95,7 +99,13 @@ fn surroundings(log: &Log, sources: &[Arc<Segment>]) -> Option<(Segments, Segmen
 /// Steps 1 and 2, up to the rename that commits the swap.
 fn prepare(log: &Log, sources: &[Arc<Segment>], cleaned: &CleanedSegment) -> std::io::Result<()> {
     let end = sources.last().map_or(cleaned.end.base_offset, |last| last.base_offset());
-    log.retain_rows(|row| !(cleaned.end.base_offset..=end).contains(&row.end.base_offset))?;
+    log.change_list(|rows| {
+        rows.retain(|row| !(cleaned.end.base_offset..=end).contains(&row.end.base_offset));
+        rows.notes.removed_end = rows.notes.removed_end.max(cleaned.removed_end);
+    })?;
+    if let Some(removed_end) = cleaned.removed_end {
+        log.lock_expiry().removed(removed_end);
+    }
 
     let volume = &log.log_dir().volume;
     let directory = log.directory();
@@ -128,7 +138,7 @@ fn commit(
     let found = Scan { end: cleaned.end, stored, ..Scan::of_empty(cleaned.end.base_offset) };
     let segment = Arc::new(Segment::sealed_after(found, end_offset));
     if cleaned.keeps_txn_index {
-        segment.set_aborted(None);
+        segment.set_aborted(Aborted::InFile(sources.first().and_then(|source| source.aborted_sum())));
     }
     {
         // The lock keeps other threads from opening files by these names: they would read another segment's bytes.
@@ -159,7 +169,7 @@ fn commit(
     volume.sync_directory(&directory)?;
 
     if let Some(row) = log.row_of(&cleaned.end, stored) {
-        let appended = log.append_row(&mut log.lock_list(), &row);
+        let appended = log.append_row(&mut log.lock_list(), &Row { aborted: segment.aborted_sum(), ..row });
         log.report_optional(appended);
     }
     Ok(segment)

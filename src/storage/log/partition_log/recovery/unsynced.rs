@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use ketcd_base::{info, warn};
 
-use super::damage::{has_checksum_of, next_good_batch};
 use super::open::{Opened, remove_segment, writer_after};
 use super::sealed::{remove_foreign_batches, sealed_before};
 use crate::log::error::{FileError, Unusable};
@@ -19,12 +18,11 @@ use crate::log::partition_log::writer::Writer;
 use crate::log::removal_reason::{RemovalReason, UNKNOWN_END};
 use crate::log::segment::Segment;
 use crate::log::segment::end::SegmentEnd;
-use crate::log::segment::list::Rows;
+use crate::log::segment::holes::{Hole, HoleKind};
+use crate::log::segment::judge::judge;
+use crate::log::segment::list::{Row, Rows};
 use crate::log::segment::listing::Listing;
-use crate::log::segment::scan::{Scan, ScanOptions, resume};
-use crate::protocol::records::batch::BatchHeader;
-use crate::sys::Map;
-use crate::types::LeaderEpoch;
+use crate::log::segment::scan::Scan;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RecoveryOptions {
@@ -54,7 +52,6 @@ pub(super) fn recover_segments(
         rows,
         segments: sealed_before(log, rows, &bases, first)?,
         epochs: Epochs::new(epochs.unwrap_or_default()),
-        last_epoch: LeaderEpoch(-1),
         resumed_at: BTreeMap::new(),
         unlisted: Vec::new(),
     };
@@ -66,7 +63,7 @@ pub(super) fn recover_segments(
             remove_foreign_batches(log, base, next)?;
         }
 
-        let scanned = recovery.scan(base)?;
+        let scanned = recovery.scan(base, next)?;
         match next {
             Some(next) if scanned.continues_at(next, log.may_have_gaps()) => recovery.seal(scanned, next)?,
             Some(next) if next <= log.log_start_offset().get() => {
@@ -89,7 +86,6 @@ struct Recovery<'a> {
     rows: &'a Rows,
     segments: Vec<Arc<Segment>>,
     epochs: Epochs,
-    last_epoch: LeaderEpoch,
     /// The position at which each scan began, by base offset.
     resumed_at: BTreeMap<i64, u32>,
     /// Sealed segments whose end has no row.
@@ -100,8 +96,9 @@ struct Recovery<'a> {
 struct Scanned {
     path: String,
     size: u64,
-    map: Map,
     found: Scan,
+    /// The hole that follows them.
+    hole: Option<Hole>,
 }
 
 impl Scanned {
@@ -113,12 +110,12 @@ impl Scanned {
     fn continues_at(&self, next: i64, may_have_gaps: bool) -> bool {
         // A gap is where the cleaner removed records. If the segment ends in zeros, its last records were lost with the power.
         let is_gap = may_have_gaps && self.is_whole() && self.found.end.offset < next;
-        self.found.stopped_by.is_none() && (self.found.end.offset == next || is_gap)
+        self.hole.is_none() && self.found.stopped_by.is_none() && (self.found.end.offset == next || is_gap)
     }
 }
 
 impl Recovery<'_> {
-    fn scan(&mut self, base: i64) -> io::Result<Scanned> {
+    fn scan(&mut self, base: i64, next: Option<i64>) -> io::Result<Scanned> {
         let log = self.log;
         let path = SegmentFile::Log.path(&log.directory(), base);
         let file = log.log_dir().volume.open_file(&path)?;
@@ -126,22 +123,17 @@ impl Recovery<'_> {
         let map = file.map(length_of(size) as usize)?;
 
         let row = log.row_to_resume(&file, self.rows.of_segment(base))?;
-        for &(epoch, start_offset) in row.iter().flat_map(|row| &row.epochs) {
-            self.epochs.assign(epoch, start_offset);
+        if let Some(row) = row {
+            self.epochs.continue_with(&row.epochs);
         }
         let start = row.map_or_else(|| Scan::of_empty(base), Scan::at);
         self.resumed_at.insert(base, start.end.position);
 
-        let options = ScanOptions {
-            verify_from: log.recovery_point().get(),
-            epoch: self.last_epoch,
-            gaps: log.may_have_gaps(),
-            interval_bytes: log.config_ref().index_interval_bytes,
-            ..ScanOptions::known(base)
-        };
-        let found = scan_to_recover(&map, start, options, &mut self.epochs)?;
-        self.last_epoch = found.epoch;
-        Ok(Scanned { path, size, map, found })
+        let verdict = judge(&map, start, next, log.evidence_after_crash(self.rows), |header| {
+            self.epochs.assign(header.partition_leader_epoch, header.base_offset);
+        })?;
+        let hole = verdict.holes.into_iter().find(|hole| hole.kind != HoleKind::Ambiguous);
+        Ok(Scanned { path, size, found: verdict.intact, hole })
     }
 
     /// Completes the roll of a segment that the one at `next` continues.
@@ -192,7 +184,8 @@ impl Recovery<'_> {
         })?;
         for (segment, end) in &self.unlisted {
             if let Some(row) = segment.indexes.sums().and_then(|sums| log.row_of(end, sums)) {
-                log.append_row(&mut log.lock_list(), &row)?;
+                let aborted = self.rows.at(end.base_offset, end.position).and_then(|old| old.aborted);
+                log.append_row(&mut log.lock_list(), &Row { aborted, ..row })?;
             }
         }
         Ok(Opened { writer, segments: self.segments, has_row })
@@ -206,12 +199,14 @@ fn end_log(
     later: &[i64],
     options: RecoveryOptions,
 ) -> Result<Writer, FileError> {
-    let Scanned { path, size, map, found } = scanned;
+    let Scanned { path, size, found, hole } = scanned;
     let base = found.end.base_offset;
     if !options.accepts_damage {
-        log.check_damage(&map, base, &found, later)??;
+        if let Some(hole) = hole {
+            return Err(log.error_of(hole, size, later)?.into());
+        }
+        log.check_end(found.end.offset)?;
     }
-    drop(map);
 
     let file = log.log_dir().volume.open_to_change(&path)?;
     let has_rest = found.stopped_by.is_some() || !later.is_empty();
@@ -240,41 +235,6 @@ fn end_log(
 
     let file_bytes = length_of(file.size()?);
     Ok(writer_after(log, Arc::new(file), found, file_bytes))
-}
-
-/// Finds the end of the good batches after `start`, and adds their leader epochs to `epochs`.
-///
-/// The header of the next batch confirms the length and the offset of a batch. The last one has no such confirmation.
-fn scan_to_recover(map: &Map, start: Scan, options: ScanOptions, epochs: &mut Epochs) -> io::Result<Scan> {
-    let mut last: Option<BatchHeader> = None;
-    let mut end_before_last = start.end.offset;
-    let found = resume(map, start.clone(), options, |header, _| {
-        epochs.assign(header.partition_leader_epoch, header.base_offset);
-        if let Some(previous) = last.replace(*header) {
-            end_before_last = previous.next_offset();
-        }
-    })?;
-
-    let end = found.end.position as usize;
-    let Some(last) = last else { return Ok(found) };
-    if end == map.len() {
-        return Ok(found);
-    }
-
-    // The scan does not verify synced batches, and a damaged length may lead into the zeros after the log, beyond intact batches.
-    let is_synced = last.next_offset() <= options.verify_from;
-    if is_synced && !has_checksum_of(map, end - last.size_bytes()..end, &last)? {
-        return resume(map, start, ScanOptions { verify_from: last.base_offset, ..options }, |_, _| {});
-    }
-
-    // An offset that is too high looks like a gap of compaction, and the intact batches after it like an incomplete write.
-    if end_before_last < last.base_offset
-        && let Some((_, next)) = next_good_batch(map, end, end_before_last)?
-        && next.base_offset < last.next_offset()
-    {
-        return resume(map, start, ScanOptions { end_offset: end_before_last, ..options }, |_, _| {});
-    }
-    Ok(found)
 }
 
 /// Permits the removal of all that follows the good batches, which end at `end`.

@@ -1,8 +1,7 @@
-//! Damage in segments (rules C6, S8, S9): detected before a reader gets damaged bytes, recorded, and truncated.
+//! Checks the batches of an open log before a reader gets them, and records its holes (rules C6, S9).
 //!
-//! Batches that were recently appended or checked are trusted while they stay in memory. All others are checked before they are read,
-//! and by the scrub (`dirs/scrub.rs`): checksums, continuous offsets, epochs that do not decrease, and an end at the start of the next segment. A
-//! damaged segment is served up to its first bad batch.
+//! Batches that were recently appended or checked are trusted while they stay in memory. All others are checked before they are read, and by
+//! the scrub. At the first doubt, the whole segment is judged. Everything outside of its holes is served.
 
 use std::io;
 use std::ops::Range;
@@ -14,142 +13,121 @@ use crate::log::background::io_threads::Work;
 use crate::log::error::{ReadError, Unusable};
 use crate::log::format::offset;
 use crate::log::partition_log::Log;
-use crate::log::partition_log::writer_queue::WriterState;
 use crate::log::removal_reason::RemovalReason;
 use crate::log::segment::Segment;
-use crate::log::segment::end::SegmentEnd;
-use crate::log::segment::scan::{Scan, ScanOptions, continues, scan, scan_from};
-use crate::log::segment::verified_ranges::Damage;
-use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
+use crate::log::segment::holes::Hole;
+use crate::log::segment::judge::{Evidence, LastWrite, judge};
+use crate::log::segment::list::Rows;
+use crate::log::segment::raw_batches::header_at;
+use crate::log::segment::scan::{Scan, ScanOptions, continues, scan_from};
+use crate::protocol::records::batch::BATCH_HEADER_BYTES;
 use crate::sys::Map;
-use crate::types::{MaybeFuture, Offset, TopicPartition};
-
-/// A log with damaged records. They are not served.
-#[derive(Debug, Clone)]
-pub struct DamagedLog {
-    pub partition: TopicPartition,
-    /// Where the damaged segment begins.
-    pub segment: Offset,
-    /// The first record that cannot be read.
-    pub from: Offset,
-    /// Where the records of the damaged segment end.
-    pub until: Offset,
-    /// What is wrong.
-    pub reason: Arc<str>,
-}
+use crate::types::{MaybeFuture, Offset};
 
 impl Log {
-    /// The first damaged records of this log, if it has any.
-    pub fn damaged_records(&self) -> Option<DamagedLog> {
+    /// The holes that were found after the log start offset, in order. Reads no file.
+    pub fn holes(&self) -> Vec<Hole> {
+        let start = self.log_start_offset().get();
+        let segments = self.segments().unwrap_or_default();
+        let all = segments.iter().flat_map(|segment| segment.holes());
+        let ahead = all.filter(|hole| hole.is_ahead_of(start));
+        ahead.map(|hole| Hole { offsets: hole.offsets.start.max(start)..hole.offsets.end, ..hole }).collect()
+    }
+
+    /// Where [`Log::cut_from`] removes the last hole, and leaves none in the new active segment.
+    pub fn start_of_repair(&self) -> Option<Offset> {
+        let start = self.log_start_offset();
         let segments = self.segments()?;
-        let (segment, damage) = segments.iter().find_map(|segment| Some((segment, segment.damage()?)))?;
-        Some(DamagedLog {
-            partition: self.partition().clone(),
-            segment: offset(segment.base_offset()),
-            from: offset(damage.offset),
-            until: offset(segment.end_offset()),
-            reason: Arc::clone(&damage.reason),
-        })
-    }
-
-    /// Removes the first damaged segment and everything after it, so that a follower fetches the records again. Returns the new end.
-    pub fn cut_damage(self: &Arc<Self>) -> MaybeFuture<Result<Offset, Unusable>> {
-        self.submit_as(Work::Rewrite, |log, state| {
-            log.writer(state)?;
-            match log.damaged_records() {
-                None => Ok(log.log_end_offset()),
-                Some(damaged) => log.cut_from_now(state, damaged.segment),
+        let first_holes = segments.iter().rev().map(|segment| segment.holes().into_iter().next());
+        let mut cut = None;
+        for hole in first_holes.skip_while(Option::is_none).map_while(|hole| hole) {
+            cut = Some(if hole.offsets.is_empty() { hole.segment } else { hole.offsets.start });
+            if cut != Some(hole.segment) {
+                break;
             }
+        }
+        if self.holes().is_empty() { None } else { Some(offset(cut?).max(start)) }
+    }
+
+    /// Removes the records from the offset `from` on, so that a follower fetches them again. Returns the new end.
+    pub fn cut_from(self: &Arc<Self>, from: Offset) -> MaybeFuture<Result<Offset, Unusable>> {
+        self.submit_as(Work::Rewrite, move |log, state| {
+            log.writer(state)?;
+            if from <= log.log_start_offset() {
+                log.restart_now(state, log.log_start_offset(), RemovalReason::Damage)?;
+            } else {
+                log.truncate(state, from, RemovalReason::Damage)?;
+            }
+            Ok(log.log_end_offset())
         })
     }
 
-    /// Removes the segment that begins at `base`, and everything after it. Returns the new end.
-    pub fn cut_from(self: &Arc<Self>, base: Offset) -> MaybeFuture<Result<Offset, Unusable>> {
-        self.submit_as(Work::Rewrite, move |log, state| log.cut_from_now(state, base))
-    }
-
-    fn cut_from_now(self: &Arc<Self>, state: &mut WriterState, base: Offset) -> Result<Offset, Unusable> {
-        self.writer(state)?;
-        let first = self.segments().and_then(|all| all.first().map(|first| first.base_offset()));
-        if first.is_none_or(|first| first >= base.get()) {
-            // Nothing is left.
-            self.restart_now(state, self.log_start_offset(), RemovalReason::Damage)?;
-        } else {
-            self.truncate(state, base, RemovalReason::Damage)?;
-        }
-        Ok(self.log_end_offset())
-    }
-
-    /// Checks the batches in `range` of a segment. `range` must start at a batch. Waits for the disk.
+    /// Checks the batches in `range` of a segment, which then knows its holes. `range` must start at a batch. Waits for the disk.
     pub(in crate::log) fn check(&self, segment: &Arc<Segment>, range: Range<u32>) -> Result<(), ReadError> {
         let (end_offset, end_position) = segment.tail();
         let Some(map) = self.map_again(segment, end_position)? else { return Ok(()) };
         let map = map.first(end_position as usize);
+        let base = segment.base_offset();
+        let failed = |error| self.log_dir().fail_unless_temporary("read", error);
+
         let options = ScanOptions {
             verify_from: i64::MIN,
             gaps: self.may_have_gaps(),
             end_offset,
-            interval_bytes: self.config_ref().index_interval_bytes,
-            ..ScanOptions::known(segment.base_offset())
+            listed: segment.listed_end().and_then(|end| end.last_batch),
+            ..ScanOptions::known(base)
         };
-        let failed = |error| self.log_dir().fail_unless_temporary("read", error);
         if range != (0..end_position) && check_part(segment, &map, range, options).map_err(failed)? {
             return Ok(());
         }
-        // Check from the start of the segment, to find its first damage.
-        let found = scan(&map, options, |_, _| {}).map_err(failed)?;
-        let Some(reason) = reason_of_damage(&found, end_position, options) else {
-            if segment.is_sealed() && segment.size_bytes() == end_position {
-                // A wrong entry in the index file can hide a batch.
-                self.report_optional(self.correct_index(segment, found.index));
-                segment.note_index_checked();
-            } else {
-                segment.indexes.offsets.write().distrust();
-            }
-            segment.note_checked(0..end_position);
-            return Ok(());
-        };
-        if segment.size_bytes() < end_position {
-            // A truncation has overwritten its end with zeros.
+
+        let rows = self.read_rows().map_err(failed)?;
+        let verdict = judge(&map, Scan::of_empty(base), Some(end_offset), self.evidence(&rows), |_| {})
+            .map_err(failed)?;
+        if segment.size_bytes() < end_position || !self.has_segment(segment) {
+            // A truncation has overwritten its end with zeros, or the rows are those of another segment.
             return Ok(());
         }
-        let SegmentEnd { position, offset, .. } = found.end;
-        segment.note_checked(0..position);
-        Err(self.mark_damaged(segment, Damage { position, offset, reason: reason.into() }))
-    }
 
-    /// Records the damage in the segment. The record ends when the segment is removed.
-    pub(in crate::log) fn mark_damaged(&self, segment: &Segment, damage: Damage) -> ReadError {
-        let error = damage.error(segment);
-        let from = damage.offset;
-        let until = segment.end_offset();
-        if segment.set_damage(damage) {
-            error!(partition = %self.partition(), from, until, %error, "records are damaged and not served");
-            self.log_dir().damaged.lock().insert(self.partition().clone());
-        }
-        error
-    }
-
-    /// Marks missing records of a log that is being opened: empty sealed segments, and records before the first segment.
-    pub(super) fn mark_missing(&self, segments: &mut Vec<Arc<Segment>>) {
-        let missing = |position, offset| Damage { position, offset, reason: "the segment is missing".into() };
-        let start = self.log_start_offset().get();
-        if let Some(first) = segments.first().map(|first| first.base_offset()).filter(|first| start < *first)
-        {
-            let segment = Arc::new(Segment::sealed(start, 0, first));
-            self.mark_damaged(&segment, missing(0, start));
-            segments.insert(0, segment);
-        }
-        let sealed = segments.len().saturating_sub(1);
-        let is_empty = |segment: &&Arc<Segment>| {
-            segment.size_bytes() == 0 && segment.end_offset() > segment.base_offset().max(start)
-        };
-        for segment in segments.iter().take(sealed).filter(is_empty) {
-            // Compaction leaves empty segments.
-            if !self.may_have_gaps() {
-                self.mark_damaged(segment, missing(0, segment.base_offset()));
+        // A wrong entry in the index file can hide a batch.
+        if segment.is_sealed() && segment.size_bytes() == end_position {
+            if verdict.holes.is_empty() {
+                self.report_optional(self.correct_index(segment, verdict.intact.index));
             }
+            segment.note_index_checked();
+        } else {
+            segment.indexes.offsets.write().distrust();
         }
+
+        // ORDER: readers know the holes before they take the segment for checked.
+        self.note_holes(segment, verdict.holes);
+        segment.note_checked(0..end_position);
+        Ok(())
+    }
+
+    /// What a segment is judged against whose end is known.
+    pub(super) fn evidence<'a>(&self, rows: &'a Rows) -> Evidence<'a> {
+        Evidence {
+            rows,
+            log_start: self.log_start_offset().get(),
+            known_end: i64::MAX,
+            gaps: self.may_have_gaps(),
+            last_write: LastWrite::Complete,
+            verify_from: i64::MIN,
+            interval_bytes: self.config_ref().index_interval_bytes,
+        }
+    }
+
+    /// Records all holes of a segment, until it is removed.
+    pub(in crate::log) fn note_holes(&self, segment: &Segment, holes: Vec<Hole>) {
+        if holes == segment.holes() {
+            return;
+        }
+        if let Some(Hole { offsets, reason, .. }) = holes.first() {
+            error!(partition = %self.partition(), from = offsets.start, until = offsets.end, reason, "records are damaged and not served");
+        }
+        segment.set_holes(holes);
+        self.log_dir().damaged.lock().insert(self.partition().clone());
     }
 
     /// Whether offsets may be missing, because the log is or was compacted.
@@ -158,27 +136,13 @@ impl Log {
     }
 }
 
-/// What is wrong with a segment that should end at `end_position`, after a scan of all of it.
-fn reason_of_damage(found: &Scan, end_position: u32, options: ScanOptions) -> Option<String> {
-    if let Some(reason) = &found.stopped_by {
-        return Some(reason.clone());
-    }
-
-    let ends_in_zeros = found.end.position < end_position;
-    if found.end.offset < options.end_offset && (ends_in_zeros || !options.gaps) {
-        return Some(format!("records before offset {} are missing", options.end_offset));
-    }
-    // A client would read them as a batch.
-    ends_in_zeros.then(|| "zeros follow the last batch of a segment".to_owned())
-}
-
 /// Checks the batches in `range`, unless another thread does so meanwhile. Returns whether they are good.
 fn check_part(segment: &Segment, map: &Map, range: Range<u32>, options: ScanOptions) -> io::Result<bool> {
     // Before the lock, so that readers at other positions do not wait for this one's disk.
     map.populate(range.start as usize..(range.end as usize + BATCH_HEADER_BYTES).min(map.len()))?;
     let _alone = segment.begin_check();
     let Some(range) = segment.unchecked(range) else { return Ok(true) };
-    let is_sound = is_sound(map, &range, options)?;
+    let is_sound = is_sound(segment, map, &range, options)?;
     if is_sound {
         segment.note_checked(range);
     }
@@ -187,11 +151,10 @@ fn check_part(segment: &Segment, map: &Map, range: Range<u32>, options: ScanOpti
 
 /// Whether all batches in `range` of a segment are good, and the header after them continues them: no checksum covers base offsets, but that
 /// header shows whether the last batch has the right one. `options` are those for the whole segment.
-fn is_sound(map: &Map, range: &Range<u32>, options: ScanOptions) -> io::Result<bool> {
-    let header = |at: u32| BatchHeader::parse(map.get(at as usize..map.len()).unwrap_or_default());
-    let base_offset = match (range.start, header(range.start)) {
+fn is_sound(segment: &Segment, map: &Map, range: &Range<u32>, options: ScanOptions) -> io::Result<bool> {
+    let base_offset = match (range.start, header_at(map, range.start)) {
         (0, _) => options.base_offset,
-        (_, Ok(first)) if first.base_offset >= options.base_offset => first.base_offset,
+        (_, Some(first)) if first.base_offset >= options.base_offset => first.base_offset,
         _ => return Ok(false),
     };
     let options = ScanOptions { base_offset, ..options };
@@ -199,7 +162,8 @@ fn is_sound(map: &Map, range: &Range<u32>, options: ScanOptions) -> io::Result<b
     let is_continued = if range.end as usize == map.len() {
         options.gaps || found.end.offset == options.end_offset
     } else {
-        header(range.end).is_ok_and(|after| continues(&found, &after, options).is_ok())
+        header_at(map, range.end).is_some_and(|after| continues(&found, &after, options).is_ok())
     };
-    Ok(found.stopped_by.is_none() && found.end.position == range.end && is_continued)
+    let is_whole = found.stopped_by.is_none() && found.end.position == range.end;
+    Ok(is_whole && (is_continued || segment.has_hole_at(range.end)))
 }

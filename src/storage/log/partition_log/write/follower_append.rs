@@ -7,12 +7,14 @@ use bytes::Bytes;
 
 use crate::config::TopicConfig;
 use crate::log::error::AppendError;
+use crate::log::format::empty::empty_batch;
 use crate::log::format::offset;
 use crate::log::log_dir::offset_checkpoints::Checkpoint;
 use crate::log::partition_log::Log;
 use crate::log::partition_log::writer::Writer;
 use crate::log::partition_log::writer_queue::WriterState;
 use crate::log::removal_reason::RemovalReason;
+use crate::log::segment::list::Notes;
 use crate::protocol::records::batch::{self, BATCH_HEADER_BYTES, BatchHeader};
 use crate::types::mutation::{Mutation, mutated};
 use crate::types::{LeaderEpoch, MaybeFuture, Millis, Offset};
@@ -161,6 +163,7 @@ impl Incoming {
 
         while let Some((header, bytes)) = self.batches.pop_front() {
             self.check_epoch(log, &header)?;
+            let (header, bytes) = from_log_end(header, bytes, log.log_end_offset().get());
             admit_offset(log, state, &header)?;
             let writer = log.writer(state)?;
             writer.make_room(log, &header, bytes.len(), now, &config)?;
@@ -188,6 +191,18 @@ fn write(
 ) -> Result<(), AppendError> {
     let (head, body) = bytes.split_at(BATCH_HEADER_BYTES.min(bytes.len()));
     writer.write(log, header, head, body, config)
+}
+
+/// A leader that has given up damaged records covers them with one empty batch, of whose offsets this log may have the first.
+fn from_log_end(header: BatchHeader, bytes: Bytes, end: i64) -> (BatchHeader, Bytes) {
+    if header.record_count > 0
+        || header.has_producer_id()
+        || !(header.base_offset + 1..header.next_offset()).contains(&end)
+    {
+        return (header, bytes);
+    }
+    let rest = empty_batch(end, header.next_offset(), header.partition_leader_epoch);
+    BatchHeader::parse(&rest).map_or((header, bytes), |header| (header, rest.into()))
 }
 
 /// Prepares the log for a batch that does not begin at the log's end, or refuses the batch.
@@ -219,6 +234,7 @@ fn note_gap(log: &Log) -> Result<(), AppendError> {
     if log.cleaned_offset().is_none() {
         let partition = log.partition().clone();
         let start = log.log_start_offset().get();
+        log.append_notes(Notes { cleaned: Some(start), ..Notes::default() });
         log.log_dir().store(Checkpoint::Cleaner, move |offsets| {
             offsets.entry(partition.clone()).or_insert(start);
         })?;

@@ -94,7 +94,8 @@ impl Writer {
         let least = u32::try_from(snapshot.len() * RECORDS_PER_SNAPSHOT).unwrap_or(u32::MAX);
         self.next_point = self.end.position.saturating_add(log_dir.options.point_interval_bytes.max(least));
 
-        let aborted = self.segment.with_aborted(<[_]>::len);
+        self.segment.set_listed_end(self.end);
+        let aborted = self.segment.aborted_sum();
         let row = self.segment.indexes.sums().and_then(|sums| log.row_of(&self.end, sums));
         Point { offset: self.end.offset, snapshot, row: row.map(|row| Row { aborted, ..row }) }
     }
@@ -168,7 +169,7 @@ impl Log {
 
         let volume = &self.log_dir().volume;
         let path = SegmentFile::TxnIndex.path(&self.directory(), segment.base_offset());
-        if volume.read(&path)?.unwrap_or_default() == bytes {
+        if self.read_derived(SegmentFile::TxnIndex, segment.base_offset())? == bytes {
             return Ok(());
         }
         if bytes.is_empty() {

@@ -17,6 +17,8 @@ use crate::log::partition_log::recovery::open::{first_offset, remove_files};
 use crate::log::partition_log::writer_queue::WriterState;
 use crate::log::removal_reason::RemovalReason;
 use crate::log::segment::Segment;
+use crate::log::segment::list::Notes;
+use crate::log::segment::scan::{ScanOptions, scan_from};
 use crate::types::{MaybeFuture, Millis, Offset};
 
 impl Log {
@@ -91,6 +93,7 @@ impl Log {
         let is_follower = matches!(reason, RemovalReason::LeaderStart { .. });
         let permit = self.permit(reason, self.log_start_offset().get()..start.get())?;
         self.set_log_start(&permit, start.get());
+        self.append_notes(Notes { log_start: Some(self.log_start_offset().get()), ..Notes::default() });
         self.change_epochs(|epochs| epochs.truncate_from_start(start.get()));
         if self.config_ref().remote_storage_enable {
             // The disk may be small. After a failure, the next retention check tries again.
@@ -234,7 +237,7 @@ impl Log {
         for (at, segment) in segments.iter().enumerate() {
             let size = u64::from(segment.size_bytes());
             let is_active = at + 1 == segments.len();
-            if size == 0 && segment.damage().is_some() {
+            if size == 0 && segment.has_holes() && segment.end_offset() > start {
                 continue; // lost records have no age: they are deleted with the next segment
             }
             // A segment that compaction emptied has no records to keep.
@@ -257,7 +260,35 @@ impl Log {
 
     fn is_too_old(&self, segment: &Arc<Segment>, config: &TopicConfig, now: Millis) -> bool {
         let Some(retention_ms) = config.retention_ms else { return false };
-        applies_retention(config) && now.saturating_sub(self.last_written_of(segment)) > retention_ms
+        let is_old = |written: Millis| now.saturating_sub(written) > retention_ms;
+        applies_retention(config)
+            && is_old(self.last_written_of(segment))
+            && is_old(self.confirm_last_written(segment))
+    }
+
+    /// As [`Log::last_written_of`], but does not believe a time index alone, which may be cut or zeroed (rule S6).
+    fn confirm_last_written(&self, segment: &Arc<Segment>) -> Millis {
+        if segment.listed_end().is_none() {
+            match self.largest_timestamp_after_index(segment) {
+                Ok(found) => segment.set_largest_timestamp(found.max(self.largest_timestamp_of(segment))),
+                // Retention must go on.
+                Err(ReadError::Damaged { .. }) => {}
+                Err(_) => return Millis::MAX,
+            }
+        }
+        self.last_written_of(segment)
+    }
+
+    /// Reads the batches from the last entry of the time index on.
+    fn largest_timestamp_after_index(&self, segment: &Arc<Segment>) -> Result<Millis, ReadError> {
+        let base = segment.base_offset();
+        let size = segment.size_bytes();
+        let last = self.last_time_entry(segment, |_| true)?.map_or(0, |entry| entry.relative_offset);
+        let map = self.retry(|| segment.map(size, size))?;
+        let position = self.retry(|| segment.position_of(&map, base + i64::from(last)))?;
+
+        let found = scan_from(&map.first(size as usize), position, ScanOptions::known(base), |_, _| {});
+        Ok(found.map_err(|error| self.log_dir().fail_unless_temporary("read", error))?.end.largest.0)
     }
 
     /// The time from which a segment ages: its largest timestamp or, if its records have no timestamps, the last write of its file

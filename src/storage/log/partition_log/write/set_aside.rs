@@ -100,7 +100,7 @@ impl Log {
                     Unusable::Corrupt { segment, .. } => Some(segment),
                     _ => None,
                 },
-                _ => log.damaged_records().map(|damaged| damaged.segment),
+                _ => log.holes().first().map(|hole| offset(hole.segment)),
             };
             let Some(base) = damaged else { return Ok(()) };
             log.link_to_stray(base, election).map_err(|error| log.log_dir().write_error(KEEP, error))

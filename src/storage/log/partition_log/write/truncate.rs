@@ -267,9 +267,16 @@ impl Log {
         let interval_bytes = self.config_ref().index_interval_bytes;
         let options = ScanOptions { interval_bytes, ..ScanOptions::known(target.base_offset()) };
         let mut found = resume(&map, start, options, |_, _| {})?;
+        if found.end.position < position {
+            // The recovery that follows finds the damage. Appends here would overwrite intact batches.
+            return Err(io::Error::new(ErrorKind::InvalidData, "a batch before the truncation is damaged"));
+        }
         let last = std::mem::replace(&mut found.end.offset, cut.end_offset);
         let file_bytes = u32::try_from(file.size()?).unwrap_or(u32::MAX);
         *writer = writer_after(self, file, found, file_bytes);
+        writer
+            .segment
+            .set_holes(target.holes().into_iter().filter(|hole| hole.offsets.end < cut.end_offset).collect());
 
         let sealed: Vec<_> = segments.iter().take(at).cloned().collect();
         writer.producers = load_producers(self, &listing, &rows, &sealed, writer)?;
@@ -334,6 +341,15 @@ impl Log {
         let Some(target) = segments.get(at).cloned() else { return Ok(None) };
         let (own_end, end_position) = target.tail();
         let end_offset = segments.get(at + 1).map_or(own_end, |next| next.base_offset());
+        if let Some(hole) = target.hole_ahead_of(end).filter(|hole| hole.offsets.start <= end) {
+            return Ok(Some(TruncationPoint {
+                at,
+                target,
+                position: hole.bytes.start,
+                end_offset: hole.offsets.start,
+            }));
+        }
+
         let found = self.retry(|| {
             let map = target.map(end_position, self.config_ref().segment_bytes)?;
             let position = target.position_of(&map, end)?;

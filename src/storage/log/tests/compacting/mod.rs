@@ -1,5 +1,6 @@
 //! Tests of compaction: logs are written, cleaned and read.
 
+mod absent_replicas;
 mod crashing;
 mod full_disk;
 mod model;

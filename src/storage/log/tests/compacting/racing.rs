@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::*;
 use crate::config::CleanerConfig;
+use crate::log::log_dir::offset_checkpoints::Checkpoint;
 
 fn read(log: &Arc<Log>, from: i64, cursor: Option<crate::log::ReadCursor>) -> crate::log::Read {
     let options = ReadOptions { max_bytes: 200, min_one_batch: true, end: log.log_end_offset(), cursor };
@@ -94,6 +95,8 @@ fn cleaning_stops_if_log_is_deleted_or_truncated() {
             put(&log, &[("k", Some("x")), (&format!("{value}"), Some(&format!("{value:060000}")))]);
         }
         roll(&log);
+        // Otherwise the first write of the cleaning would be a note.
+        log.store_offset(Checkpoint::Cleaner, at(0)).unwrap();
         let faults = fixture.faults(0);
         faults.set_hold_writes(true);
         let dirs = fixture.dirs().clone();

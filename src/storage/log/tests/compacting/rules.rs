@@ -458,7 +458,7 @@ fn damage_that_the_cleaner_finds_is_reported_and_the_repaired_log_is_cleaned() {
     assert_eq!(fixture.dirs().damaged().len(), 1);
     assert_eq!(fixture.dirs().clean_dirtiest().unwrap(), None);
     // As if the records were fetched from another replica again.
-    log.cut_damage().wait_blocking().unwrap();
+    log.cut_from(at(0)).wait_blocking().unwrap();
     for value in ["1", "2"] {
         put(&log, &[("k", Some(value))]);
     }

@@ -12,6 +12,7 @@ fn log_fails_until_its_indexes_and_list_can_be_written_again() {
         let mut fixture = fixture();
         let log = fixture.log(dense());
         fill(&log, 1);
+        fs::remove_file(fixture.file(SEGMENT_LIST)).unwrap();
         fs::create_dir(fixture.file(&name)).unwrap();
 
         for _ in 0..10 {

@@ -57,7 +57,7 @@ fn damage_before_a_point_is_not_truncated_and_the_scrub_finds_it() {
     without_first_batches(&mut fixture, |fixture| {
         let log = recovered(fixture, dense());
         assert!(scrub(&log, &Stop::default(), &mut |_| true));
-        assert_eq!((log.damaged_records().unwrap().from, log.log_end_offset()), (at(0), at(50)));
+        assert_eq!((log.holes()[0].offsets.start, log.log_end_offset()), (0, at(50)));
     });
 }
 

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::config::TopicConfig;
 use crate::log::format::empty::empty_batch;
-use crate::log::partition_log::recovery::damage::STORED_LAST;
 use crate::log::partition_log::recovery::repair;
+use crate::log::segment::raw_batches::STORED_LAST;
 use crate::log::testing::*;
 use crate::log::{Log, Missing, Unusable};
 use crate::types::Offset;
@@ -164,7 +164,7 @@ fn repair_removes_a_last_batch_with_a_wrong_offset_from_a_log_that_was_never_syn
     flip(&fixture, ends[8] + 6);
 
     let volume = crate::sys::Volume::open(&fixture.path()).unwrap();
-    repair::repair_holes(&volume, "t-0", &repair::holes(&volume, "t-0").unwrap()).unwrap();
+    super::repair_holes(&volume, &repair::holes(&volume, "t-0", false).unwrap()).unwrap();
 
     fixture.open();
     let log = fixture.log(config());
@@ -173,19 +173,14 @@ fn repair_removes_a_last_batch_with_a_wrong_offset_from_a_log_that_was_never_syn
 }
 
 #[test]
-fn repair_keeps_a_last_batch_whose_offset_the_broker_has_accepted_as_a_gap() {
+fn gap_before_the_last_batch_is_damage_unless_the_list_explains_it() {
     for byte in [1, 6] {
         let (mut fixture, ends) = crashed(false);
         flip(&fixture, ends[8] + byte);
         fixture.open();
-        fixture.log(TopicConfig { cleanup_compact: true, ..config() }).ready().wait_blocking().unwrap();
-        fixture.close();
-
-        let volume = crate::sys::Volume::open(&fixture.path()).unwrap();
-        let holes = repair::holes(&volume, "t-0").unwrap();
-        assert!(holes.iter().all(|hole| hole.size_bytes == 0), "{holes:?}");
-        repair::repair_holes(&volume, "t-0", &holes).unwrap();
-        assert_eq!(repair::holes(&volume, "t-0").unwrap(), [], "{byte}");
+        let log = fixture.log(TopicConfig { cleanup_compact: true, ..config() });
+        let error = log.ready().wait_blocking().unwrap_err();
+        assert!(is_missing(&error, 9, 10), "{error}");
     }
 }
 
@@ -337,11 +332,11 @@ fn repair_removes_damaged_batch_and_keeps_offsets() {
     flip(&fixture, ends[4] + 70);
     flip(&fixture, ends[7] + 11);
     let volume = crate::sys::Volume::open(&fixture.path()).unwrap();
-    let holes = repair::holes(&volume, "t-0").unwrap();
-    let lost: Vec<_> = holes.iter().map(|hole| (hole.from, hole.to)).collect();
-    assert_eq!(lost, [(at(5), at(6)), (at(8), at(9))]);
-    repair::repair_holes(&volume, "t-0", &holes).unwrap();
-    assert_eq!(repair::holes(&volume, "t-0").unwrap(), []);
+    let holes = repair::holes(&volume, "t-0", false).unwrap();
+    let lost: Vec<_> = holes.iter().map(|hole| hole.offsets.clone()).collect();
+    assert_eq!(lost, [5..6, 8..9]);
+    super::repair_holes(&volume, &holes).unwrap();
+    assert_eq!(repair::holes(&volume, "t-0", false).unwrap(), []);
     fixture.open();
     let log = fixture.log(config());
     log.ready().wait_blocking().unwrap();
@@ -361,13 +356,13 @@ fn repair_that_was_interrupted_at_any_step_can_be_repeated() {
         fixture.crash();
         flip(&fixture, ends[4] + 70);
         let volume = crate::sys::Volume::open(&fixture.path()).unwrap();
-        let holes = repair::holes(&volume, "t-0").unwrap();
+        let holes = repair::holes(&volume, "t-0", false).unwrap();
         volume.faults().set_steps_left(Some(steps));
-        let is_done = repair::repair_holes(&volume, "t-0", &holes).is_ok();
+        let is_done = super::repair_holes(&volume, &holes).is_ok();
         volume.faults().set_steps_left(None);
         assert!(fixture.file(LOG).exists(), "after {steps} steps");
-        let left = repair::holes(&volume, "t-0").unwrap();
-        repair::repair_holes(&volume, "t-0", &left).unwrap();
+        let left = repair::holes(&volume, "t-0", false).unwrap();
+        super::repair_holes(&volume, &left).unwrap();
         fixture.open();
         let log = fixture.log(config());
         log.ready().wait_blocking().unwrap();

@@ -3,6 +3,17 @@
 mod bad_files;
 mod damaged;
 mod interrupted;
+mod one_fault;
 mod recovering;
 mod repairing;
 mod verifying;
+
+use std::sync::Arc;
+
+use crate::log::{Hole, repair};
+use crate::sys::Volume;
+
+/// Repairs the closed log `t-0`.
+fn repair_holes(volume: &Arc<Volume>, holes: &[Hole]) -> std::io::Result<()> {
+    repair::apply(volume, "t-0", &repair::patches(volume, "t-0", holes)?)
+}

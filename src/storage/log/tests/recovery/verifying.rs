@@ -87,13 +87,13 @@ fn a_flipped_bit_in_a_sealed_segment_is_never_served() {
         fixture.open();
         let log = fixture.log(small_segments());
         let damaged = if at < second { 2 } else { 3 };
-        for from in [0, 2, 3] {
+        for from in [0, 2, damaged] {
             let (end, error) = read_from(&log, from);
             assert_eq!((end, is_damage(error)), (damaged.max(from), true), "byte {at} read from {from}");
         }
-        assert_eq!(read_from(&log, 4).0, RECORDS, "the segments after it are served");
+        assert_eq!(read_from(&log, damaged + 1).0, RECORDS, "the records after it are served");
         let known = fixture.dirs().damaged();
-        assert_eq!((known.len(), known[0].from.get(), known[0].until.get()), (1, damaged, 4));
+        assert_eq!((known.len(), log.holes()[0].offsets.clone()), (1, damaged..damaged + 1));
         fs::write(segment(&fixture, 2), &good).unwrap();
         drop(log);
         fixture.close();
@@ -157,9 +157,9 @@ fn change_segment(fixture: &Fixture, base: i64, change: impl FnOnce(&mut Vec<u8>
 /// Repairs the closed log. Returns the offsets that a consumer then misses.
 fn lost_after_repair(fixture: &mut Fixture) -> Vec<i64> {
     let volume = Volume::open(&fixture.path()).unwrap();
-    let holes = repair::holes(&volume, "t-0").unwrap();
-    repair::repair_holes(&volume, "t-0", &holes).unwrap();
-    assert_eq!(repair::holes(&volume, "t-0").unwrap(), []);
+    let holes = repair::holes(&volume, "t-0", false).unwrap();
+    super::repair_holes(&volume, &holes).unwrap();
+    assert_eq!(repair::holes(&volume, "t-0", false).unwrap(), []);
 
     fixture.open();
     let log = fixture.log(small_segments());
@@ -220,7 +220,7 @@ fn repair_does_not_replace_segments_of_an_interrupted_swap_or_deletion() {
         fs::rename(&path, path.with_extension(extension)).unwrap();
 
         let volume = Volume::open(&fixture.path()).unwrap();
-        assert_eq!(repair::holes(&volume, "t-0").unwrap(), [], "{base}.{extension}");
+        assert_eq!(repair::holes(&volume, "t-0", false).unwrap(), [], "{base}.{extension}");
     }
 }
 
@@ -257,12 +257,12 @@ fn scrub_finds_damage_and_truncation_removes_it() {
         }));
         assert!(read > 1000, "{read}");
         let known = fixture.dirs().damaged();
-        assert_eq!((known.len(), known[0].from), (1, at(base + 1)));
+        assert_eq!((known.len(), log.start_of_repair()), (1, Some(at(base + 1))));
         // A follower fetches the records again from here.
-        assert_eq!(log.cut_damage().wait_blocking().unwrap(), at(base));
+        assert_eq!(log.cut_from(at(base + 1)).wait_blocking().unwrap(), at(base + 1));
         assert_eq!(fixture.dirs().damaged().len(), 0);
-        assert_eq!(read_from(&log, 0).0, base);
-        assert_eq!(append_ok(&log, batch(NOW, &[&value(base)])).first_offset, at(base));
+        assert_eq!(read_from(&log, 0).0, base + 1);
+        assert_eq!(append_ok(&log, batch(NOW, &[&value(base)])).first_offset, at(base + 1));
     }
 }
 

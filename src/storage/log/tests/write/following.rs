@@ -488,7 +488,7 @@ fn followers_write_new_log_starts_together() {
         log.raise_log_start(at(1), ANY_REASON).wait_blocking();
         assert_eq!(log.log_start_offset(), at(1));
     }
-    assert_eq!(faults.steps_left(), 10_000, "nothing is written yet");
+    assert_eq!(faults.steps_left(), 10_000 - 50, "each log appends one note, and nothing is synced");
     fixture.dirs().housekeep();
     let checkpoint = std::fs::read_to_string(fixture.path().join("log-start-offset-checkpoint")).unwrap();
     assert_eq!(checkpoint.lines().filter(|line| line.starts_with("t ") && line.ends_with(" 1")).count(), 50);

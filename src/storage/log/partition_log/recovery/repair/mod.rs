@@ -1,17 +1,20 @@
-//! Repairs a log with damaged batches, while no broker uses it. For the last copy of a partition (rule S9).
+//! Repairs a log with holes whose records no other replica has (rule S9).
 //!
 //! Replaces damaged batches by empty batches that cover their offsets, as compaction does (`DefaultRecordBatch`): every valid
 //! record keeps its offset, and readers skip the empty batches. Abort markers are restored from the transaction index.
 
 mod holes;
-mod order;
-mod runs;
+mod in_service;
+mod patches;
 
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
-pub use self::holes::{Hole, holes};
-use crate::log::format::file_names::SegmentFile;
+pub use self::holes::holes;
+use self::holes::read_list;
+pub use self::patches::{Patch, patches};
+use crate::log::format::file_names::{SEGMENT_LIST, SegmentFile};
 use crate::log::log_dir::gate;
 use crate::log::segment::scan::map_segment;
 use crate::sys::{DataFile, Map, Volume};
@@ -23,28 +26,35 @@ const REPAIRED_SUFFIX: &str = ".repaired";
 /// Bytes copied at a time.
 const COPY_BYTES: usize = 1 << 20;
 
-/// Rewrites the segments that have `holes`, and replaces each hole. The old files are kept with the suffix `.damaged`; the
-/// broker rebuilds the indexes. After a crash each segment is old or new, and the call may be repeated.
-pub fn repair_holes(volume: &Arc<Volume>, partition: &str, holes: &[Hole]) -> io::Result<()> {
-    if !holes.is_empty() {
-        gate::remove_segment_list(volume, partition)?;
-    }
+/// Rewrites the segments that have `patches`. The old files are kept with the suffix `.damaged`; the broker rebuilds the indexes. After a
+/// crash each segment is old or new, and the repair may be repeated.
+pub fn apply(volume: &Arc<Volume>, partition: &str, patches: &[Patch]) -> io::Result<()> {
+    for of_segment in patches.chunk_by(|one, other| one.hole.segment == other.hole.segment) {
+        let Some(last) = of_segment.last() else { continue };
+        let base = last.hole.segment;
+        remove_rows(volume, partition, base..last.hole.offsets.end.max(base + 1))?;
 
-    for of_segment in holes.chunk_by(|one, other| one.segment == other.segment) {
-        let Some(first) = of_segment.first() else { continue };
-        let base = first.segment.get();
         let path = SegmentFile::Log.path(partition, base);
         if volume.file_size(&path)?.is_some() {
             rewrite_segment(volume, partition, base, of_segment)?;
         } else {
             remove_indexes(volume, partition, base)?;
-            volume.write_atomically(&path, &first.replacement)?;
+            volume.write_atomically(&path, &last.batches)?;
         }
     }
     Ok(())
 }
 
-fn rewrite_segment(volume: &Arc<Volume>, partition: &str, base: i64, holes: &[Hole]) -> io::Result<()> {
+/// Removes the rows of the segments that begin at these offsets, before their bytes change (rule S17).
+fn remove_rows(volume: &Volume, partition: &str, bases: Range<i64>) -> io::Result<()> {
+    let Some((header, mut rows)) = read_list(volume, partition)? else {
+        return gate::remove_segment_list(volume, partition);
+    };
+    rows.retain(|row| !bases.contains(&row.end.base_offset));
+    volume.write_atomically(&format!("{partition}/{SEGMENT_LIST}"), &rows.encode(header))
+}
+
+fn rewrite_segment(volume: &Arc<Volume>, partition: &str, base: i64, patches: &[Patch]) -> io::Result<()> {
     let path = SegmentFile::Log.path(partition, base);
     let repaired = format!("{path}{REPAIRED_SUFFIX}");
     gate::remove_other_file(volume, &repaired)?;
@@ -55,12 +65,11 @@ fn rewrite_segment(volume: &Arc<Volume>, partition: &str, base: i64, holes: &[Ho
 
     let mut from = 0;
     let mut end = 0;
-    for hole in holes {
-        let position = usize::try_from(hole.position).unwrap_or(usize::MAX);
-        copy(&map, from..position, &output, &mut end)?;
-        output.write_at(&hole.replacement, end)?;
-        end += hole.replacement.len() as u64;
-        from = position + usize::try_from(hole.size_bytes).unwrap_or(usize::MAX);
+    for Patch { hole, batches, .. } in patches {
+        copy(&map, from..hole.bytes.start as usize, &output, &mut end)?;
+        output.write_at(batches, end)?;
+        end += batches.len() as u64;
+        from = hole.bytes.end as usize;
     }
     copy(&map, from..map.len(), &output, &mut end)?;
     output.sync()?;
@@ -98,7 +107,7 @@ fn free_name(volume: &Volume, path: String) -> io::Result<String> {
 /// Appends a part of a segment to `output`, which ends at `end`.
 pub(in crate::log) fn copy(
     map: &Map,
-    range: std::ops::Range<usize>,
+    range: Range<usize>,
     output: &DataFile,
     end: &mut u64,
 ) -> io::Result<()> {

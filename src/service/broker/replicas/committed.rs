@@ -1,0 +1,143 @@
+//! The offsets that groups have committed show how far the log of an only replica reached before it lost records.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use futures_util::future::{BoxFuture, WeakShared, join_all};
+use ketcd_base::warn;
+
+use super::Replicas;
+use super::offline::RETRY_AFTER;
+use crate::broker::peers::BrokerRequest;
+use crate::client::{BrokerConn, ClientError};
+use crate::coordinator::group::OFFSETS_TOPIC;
+use crate::coordinator::group::command::{GroupKind, Name};
+use crate::coordinator::runtime::AnyCoordinator as _;
+use crate::replication::Partition;
+use crate::types::Offset;
+
+/// How long to wait for coordinators.
+const GROUPS_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A collection that is under way. A disk loses the records of all its logs at once, and they share it.
+pub(super) type Collection = WeakShared<BoxFuture<'static, Arc<Committed>>>;
+
+/// What the group coordinators know.
+#[derive(Default)]
+pub(super) struct Committed {
+    largest: BTreeMap<(String, i32), i64>,
+    share_groups: Vec<Name>,
+}
+
+impl Committed {
+    fn add(&mut self, partition: (String, i32), offset: i64) {
+        let largest = self.largest.entry(partition).or_default();
+        *largest = offset.max(*largest);
+    }
+}
+
+impl Replicas {
+    /// Makes an only replica that may have lost data skip to the largest committed offset before it leads (rule S9).
+    pub(in crate::broker) fn compare_with_committed(self: &Arc<Self>, partition: &Arc<Partition>) {
+        // The partition owns the future.
+        let replicas = Arc::downgrade(self);
+        let replica = Arc::downgrade(partition);
+        partition.set_least_end(Box::pin(async move {
+            let Some((replicas, replica)) = replicas.upgrade().zip(replica.upgrade()) else {
+                return Offset::ZERO;
+            };
+            replicas.largest_committed(&replica).await
+        }));
+    }
+
+    /// The largest offset that a group has committed for a partition, or that a share group has reached.
+    pub(super) async fn largest_committed(self: &Arc<Self>, replica: &Partition) -> Offset {
+        let partition = replica.name();
+        if partition.topic.as_str() == OFFSETS_TOPIC {
+            return Offset::ZERO;
+        }
+
+        let committed = self.join_collection().await;
+        let key = (partition.topic.to_string(), partition.partition);
+        let mut largest = committed.largest.get(&key).copied().unwrap_or_default();
+        let reached = committed.share_groups.iter().map(|group| {
+            tokio::time::timeout(GROUPS_TIMEOUT, self.share_groups.share_progress_end(group, replica))
+        });
+        for end in join_all(reached.collect::<Vec<_>>()).await {
+            match end {
+                Ok(Some(end)) => largest = largest.max(end),
+                _ => {
+                    warn!(%partition, "the progress of a share group is unknown: new records may get offsets that were already consumed")
+                }
+            }
+        }
+        Offset::new(largest).unwrap_or_default()
+    }
+
+    fn join_collection(self: &Arc<Self>) -> impl Future<Output = Arc<Committed>> + use<> {
+        let mut under_way = self.collection.lock();
+        let joined = under_way.as_ref().and_then(WeakShared::upgrade);
+        let collection = joined.unwrap_or_else(|| collect(Arc::clone(self)).boxed().shared());
+        *under_way = collection.downgrade();
+        collection
+    }
+}
+
+async fn collect(replicas: Arc<Replicas>) -> Arc<Committed> {
+    let Replicas { cx, peers, coordinators, .. } = &*replicas;
+    // Wait for the roles of the current image, so that the partitions of the offsets topic are known.
+    let _ = cx.wait_until_applied(cx.image().revision, GROUPS_TIMEOUT).await;
+    let coordinator = &coordinators.group;
+    let loaded = async {
+        while coordinator.shard_counts().0 != coordinator.shard_counts().1 {
+            tokio::time::sleep(RETRY_AFTER).await;
+        }
+    };
+    let mut is_complete = tokio::time::timeout(GROUPS_TIMEOUT, loaded).await.is_ok();
+
+    let mut committed = Committed::default();
+    let image = cx.image();
+    coordinator.inspect(|shard| {
+        for (_, topic, index, offset) in shard.offsets().iter(&image) {
+            committed.add((topic.to_string(), index), offset);
+        }
+        committed
+            .share_groups
+            .extend(shard.listed().filter(|it| it.kind == GroupKind::Share).map(|it| it.group));
+    });
+
+    let responses = join_all(peers.others().into_iter().map(|id| async move {
+        tokio::time::timeout(GROUPS_TIMEOUT, peers.ask_broker(id, &ReadCommitted)).await.ok()?.ok()
+    }));
+    for response in responses.await {
+        is_complete &= response.is_some();
+        let Committed { largest, share_groups } = response.unwrap_or_default();
+        largest.into_iter().for_each(|(partition, offset)| committed.add(partition, offset));
+        committed.share_groups.extend(share_groups);
+    }
+
+    if !is_complete {
+        warn!(
+            "committed offsets of some groups are unknown: new records may get offsets that were already consumed"
+        );
+    }
+    Arc::new(committed)
+}
+
+/// Asks a coordinator until it has loaded its groups.
+struct ReadCommitted;
+
+impl BrokerRequest for ReadCommitted {
+    type Response = Committed;
+
+    async fn send(&self, coordinator: &mut BrokerConn) -> Result<Committed, ClientError> {
+        loop {
+            if let Some(largest) = coordinator.largest_committed().await? {
+                return Ok(Committed { largest, share_groups: coordinator.share_groups().await? });
+            }
+            tokio::time::sleep(RETRY_AFTER).await;
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! Replicas ask each other for their holes, and check their logs for each other.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use futures_util::future::{BoxFuture, Shared, join_all};
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+
+use crate::broker::context::BrokerContext;
+use crate::broker::context::partitions::PartitionId;
+use crate::broker::peers::ReadReport;
+use crate::broker::replicas::Replicas;
+use crate::client::reports::{HOLES, HolesQuestion, ReplicaHoles};
+use crate::log::{HoleKind, Log};
+use crate::metadata::image::ClusterImage;
+use crate::replication::{Partition, election};
+use crate::types::{BrokerId, Offset};
+
+/// A small log is checked within this time.
+const SHORT_CHECK: Duration = Duration::from_millis(100);
+/// A check is forgotten when nobody has asked for it for this long.
+const KEPT_FOR: Duration = Duration::from_secs(30);
+/// A replica leaves the ISR within this time after the leader has agreed.
+const LEAVES_WITHIN: Duration = Duration::from_secs(5);
+/// Each takes a connection, and a disk may have damaged thousands of logs.
+const QUESTIONS_MAX: usize = 8;
+
+pub(in crate::broker::replicas) struct LogChecks {
+    /// By the broker that has asked.
+    checks: Mutex<BTreeMap<PartitionId, BTreeMap<BrokerId, Check>>>,
+    questions: Semaphore,
+}
+
+impl Default for LogChecks {
+    fn default() -> Self {
+        Self { checks: Mutex::default(), questions: Semaphore::new(QUESTIONS_MAX) }
+    }
+}
+
+struct Check {
+    offsets: Range<i64>,
+    /// Whether all of them were read.
+    has_succeeded: Shared<BoxFuture<'static, bool>>,
+    asked_at: Duration,
+    is_agreed: bool,
+}
+
+impl Check {
+    fn begin(log: &Arc<Log>, offsets: Range<i64>, now: Duration) -> Self {
+        let checked = log.check_offsets(offsets.clone());
+        let has_succeeded = async move { checked.await.is_ok() }.boxed().shared();
+        Self { offsets, has_succeeded, asked_at: now, is_agreed: false }
+    }
+
+    fn outcome(&self) -> Option<bool> {
+        self.has_succeeded.clone().now_or_never()
+    }
+
+    /// Whether the `asker` is about to cut its log, or fetches the records again.
+    fn is_in_repair(&self, image: &ClusterImage, id: PartitionId, asker: BrokerId, now: Duration) -> bool {
+        let is_assigned = image.partition(id.0, id.1).is_some_and(|state| state.replicas.contains(&asker));
+        let is_fetching = is_assigned && image.brokers.contains_key(&asker) && !is_in_sync(image, id, asker);
+        self.is_agreed && (is_fetching || now < self.asked_at + LEAVES_WITHIN)
+    }
+}
+
+fn is_in_sync(image: &ClusterImage, (topic, index): PartitionId, broker: BrokerId) -> bool {
+    image.partition(topic, index).is_some_and(|state| state.isr.iter().any(|entry| entry.id == broker))
+}
+
+pub(super) fn leader_of(cx: &BrokerContext, partition: &Partition) -> Option<BrokerId> {
+    let image = cx.image();
+    election::leader_now(&image, image.partition(partition.topic_id(), partition.name().partition)?)
+}
+
+/// What is known of an open log now.
+pub(super) fn known_holes(log: &Log) -> ReplicaHoles {
+    let holes = log.holes();
+    let mut first = log.log_start_offset().get();
+    for hole in &holes {
+        if hole.kind == HoleKind::MissingFile && hole.offsets.start == first {
+            first = hole.offsets.end;
+        }
+    }
+
+    let holes = holes.into_iter().map(|hole| hole.offsets).collect();
+    ReplicaHoles { with_files: first..log.log_end_offset().get(), holes, is_checked: false }
+}
+
+impl Replicas {
+    /// The value of [`HOLES`]. Begins the check, and does not wait for it.
+    pub fn report_holes(&self, question: &HolesQuestion) -> Option<ReplicaHoles> {
+        let topic = self.cx.partitions.topic_by_id(question.topic_id)?;
+        let log = topic.partition(question.partition)?.log();
+
+        // ORDER: the holes are read after the end of the check.
+        let is_checked = !known_holes(log).has_hole_in(&question.offsets) && self.check_for(log, question);
+        let holes = known_holes(log);
+        // The check opens the log.
+        log.is_open().then_some(ReplicaHoles { is_checked, ..holes })
+    }
+
+    /// Whether the offsets are checked. Of the replicas that are in sync, only one at a time learns that: the others must stay.
+    fn check_for(&self, log: &Arc<Log>, question: &HolesQuestion) -> bool {
+        let id = (question.topic_id, question.partition);
+        let image = self.cx.image();
+        let now = self.cx.clock.elapsed();
+        let mut all = self.log_checks.checks.lock();
+        let checks = all.entry(id).or_default();
+
+        let earlier = checks.remove(&question.asker);
+        let usable = earlier.filter(|check| {
+            check.offsets == question.offsets
+                && check.outcome().is_none_or(|has_succeeded| has_succeeded && log.is_open())
+        });
+        let check = usable.unwrap_or_else(|| Check::begin(log, question.offsets.clone(), now));
+
+        let must_wait = is_in_sync(&image, id, question.asker)
+            && checks.iter().any(|(other, check)| check.is_in_repair(&image, id, *other, now));
+        let is_agreed = check.outcome() == Some(true) && !must_wait;
+        checks.insert(question.asker, Check { asked_at: now, is_agreed, ..check });
+        is_agreed
+    }
+
+    pub(super) fn forget_old_checks(&self) {
+        let image = self.cx.image();
+        let now = self.cx.clock.elapsed();
+        self.log_checks.checks.lock().retain(|id, checks| {
+            checks.retain(|asker, check| {
+                now < check.asked_at + KEPT_FOR || check.is_in_repair(&image, *id, *asker, now)
+            });
+            !checks.is_empty()
+        });
+    }
+
+    /// The leader, if it is another broker and has shown that it can serve the records from the offset `from` on.
+    pub(in crate::broker::replicas) async fn leader_that_serves(
+        &self,
+        partition: &Partition,
+        from: Offset,
+    ) -> Option<BrokerId> {
+        let leader = leader_of(&self.cx, partition).filter(|leader| *leader != self.cx.id())?;
+        let offsets = from.get()..i64::MAX;
+        for pause in [Duration::ZERO, SHORT_CHECK] {
+            tokio::time::sleep(pause).await;
+            let report = self.ask_for_holes(leader, partition, offsets.clone()).await;
+            if report.is_some_and(|report| report.is_checked && !report.has_hole_in(&offsets)) {
+                return Some(leader);
+            }
+        }
+        None
+    }
+
+    /// Asks the other assigned replicas, and lets them check `offsets`.
+    pub(super) async fn holes_of_others(
+        &self,
+        partition: &Partition,
+        offsets: &Range<i64>,
+    ) -> Vec<(BrokerId, Option<ReplicaHoles>)> {
+        let image = self.cx.image();
+        let state = image.partition(partition.topic_id(), partition.name().partition);
+        let mut others = state.map(|state| state.replicas.to_vec()).unwrap_or_default();
+        others.retain(|id| *id != self.cx.id());
+        join_all(
+            others
+                .into_iter()
+                .map(|id| async move { (id, self.ask_for_holes(id, partition, offsets.clone()).await) }),
+        )
+        .await
+    }
+
+    async fn ask_for_holes(
+        &self,
+        broker: BrokerId,
+        partition: &Partition,
+        offsets: Range<i64>,
+    ) -> Option<ReplicaHoles> {
+        let question = HolesQuestion {
+            asker: self.cx.id(),
+            topic_id: partition.topic_id(),
+            partition: partition.name().partition,
+            offsets,
+        };
+        let name = HOLES.name_for(serde_json::json!(question));
+
+        let _turn = self.log_checks.questions.acquire().await;
+        match self.peers.ask_broker(broker, &ReadReport { broker, name: &name }).await.ok()? {
+            Some(json) => HOLES.decode(&json).ok()?,
+            // An earlier version never tells, and counts as intact.
+            None => Some(ReplicaHoles { with_files: 0..i64::MAX, holes: Vec::new(), is_checked: true }),
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! Which followers may have missed tombstones and markers that compaction has removed (rule F9).
+//!
+//! A follower has missed none if it is beyond the last removed one. That alone would never let a new copy end. So a leader remembers the
+//! followers whose copies are complete so far, and its cleaner keeps what they have not reached.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::{MappedMutexGuard, MutexGuard};
+
+use super::Log;
+use crate::log::background::io_threads::Work;
+use crate::log::error::Unusable;
+use crate::log::format::offset;
+use crate::types::{BrokerId, LeaderEpoch, MaybeFuture, Offset};
+
+/// A follower without a fetch for this long is absent, and holds nothing back.
+const ABSENT_AFTER: Duration = Duration::from_secs(30);
+/// Neither does one that fetches the same offset for this long.
+const STALLED_AFTER: Duration = Duration::from_secs(300);
+
+/// A follower's fetch of committed records.
+#[derive(Debug, Clone, Copy)]
+pub struct FollowerFetch {
+    pub follower: BrokerId,
+    pub offset: Offset,
+    pub leader_epoch: LeaderEpoch,
+}
+
+/// The decisions. Pure.
+#[derive(Debug, Default)]
+pub(in crate::log) struct Expiry {
+    /// The offset after the last tombstone or marker that is removed.
+    pub removed_end: i64,
+    complete: BTreeMap<BrokerId, Progress>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Progress {
+    last: FollowerFetch,
+    fetched_at: Duration,
+    advanced_at: Duration,
+}
+
+impl Expiry {
+    pub fn fetched(&mut self, fetch: FollowerFetch, log_start: Offset, now: Duration) {
+        // After a truncation, or an epoch of another leader, the follower may have records from another log.
+        let continued = self.complete.remove(&fetch.follower).filter(|before| {
+            before.last.offset <= fetch.offset && fetch.leader_epoch <= before.last.leader_epoch.next()
+        });
+
+        if continued.is_some() || fetch.offset <= log_start || fetch.offset.get() >= self.removed_end {
+            let stalled = continued.filter(|before| before.last.offset == fetch.offset);
+            let advanced_at = stalled.map_or(now, |before| before.advanced_at);
+            self.complete.insert(fetch.follower, Progress { last: fetch, fetched_at: now, advanced_at });
+        }
+    }
+
+    pub fn has_missed(&self, fetch: FollowerFetch) -> bool {
+        fetch.offset.get() < self.removed_end && !self.complete.contains_key(&fetch.follower)
+    }
+
+    /// The offset from which on nothing may expire.
+    pub fn kept_from(&self, now: Duration) -> i64 {
+        let is_copying =
+            |one: &&Progress| now < one.fetched_at + ABSENT_AFTER && now < one.advanced_at + STALLED_AFTER;
+        self.complete.values().filter(is_copying).map(|one| one.last.offset.get()).min().unwrap_or(i64::MAX)
+    }
+
+    /// Notes that tombstones or markers before `end` are about to be removed.
+    pub fn removed(&mut self, end: i64) {
+        self.removed_end = self.removed_end.max(end);
+        self.complete.retain(|_, one| one.last.offset.get() >= end);
+    }
+}
+
+impl Log {
+    pub(in crate::log) fn lock_expiry(&self) -> MappedMutexGuard<'_, Expiry> {
+        MutexGuard::map(self.expiry.lock(), |expiry| &mut **expiry.get_or_insert_default())
+    }
+
+    /// The offset after the last tombstone or marker that compaction has removed. It is known once the log has been open.
+    pub fn removed_end(&self) -> Offset {
+        offset(self.expiry.lock().as_ref().map_or(0, |expiry| expiry.removed_end))
+    }
+
+    /// To be called before the records for a follower are read.
+    pub fn note_fetch(&self, fetch: FollowerFetch) {
+        if self.config_ref().cleanup_compact || self.removed_end() > Offset::ZERO {
+            self.lock_expiry().fetched(fetch, self.log_start_offset(), self.log_dir().clock.elapsed());
+        }
+    }
+
+    /// Whether the follower may lack a removed tombstone or marker for its records. To be called after the read, which a cleaning may have
+    /// overtaken.
+    pub fn has_missed_removals(&self, fetch: FollowerFetch) -> bool {
+        self.expiry.lock().as_ref().is_some_and(|expiry| expiry.has_missed(fetch))
+    }
+
+    /// Durably takes over the [`Log::removed_end`] of the leader, before its records: this replica may lead later.
+    pub fn raise_removed_end(self: &Arc<Self>, end: Offset) -> MaybeFuture<Result<(), Unusable>> {
+        self.submit_as(Work::Rewrite, move |log, state| {
+            log.writer(state)?;
+            let noted =
+                log.change_list(|rows| rows.notes.removed_end = rows.notes.removed_end.max(Some(end.get())));
+            noted.map(drop).map_err(|error| log.log_dir().write_error("write of the segment list", error))
+        })
+    }
+}

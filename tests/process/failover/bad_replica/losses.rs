@@ -1,0 +1,99 @@
+//! No replica has the records.
+
+use std::fs;
+
+use harness::eventually;
+use harness::process::command;
+
+use super::{Brokers, RECORDS, SMALL_SEGMENTS, consume};
+
+const ACCEPT: &str = "cluster accept-loss --yes";
+
+/// Checks that health has `text`, also after a restart of all brokers, and gives the records up.
+async fn is_reported_until_accepted(brokers: &mut Brokers, text: &str) {
+    brokers.until_command("cluster health", 1, text).await;
+    brokers.restart_all_after(|_| {}).await;
+    brokers.until_command("cluster health", 1, text).await;
+
+    brokers.until_command(ACCEPT, 0, "given up").await;
+    brokers.until_command("cluster health", 0, "").await;
+}
+
+async fn until_consumer_stops_at(brokers: &Brokers, offset: i64) {
+    eventually("a consumer stops", async || {
+        let consumed = consume(&mut brokers.leader_of_t().await, "t", 0, 0).await;
+        consumed.is_err_and(|error| error.ends_with(&format!("at offset {offset}")))
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn record_that_is_damaged_on_all_replicas_stops_no_writes_and_is_given_up_while_they_run() {
+    for replicas in [&[1, 2, 3][..], &[1]] {
+        let Some(mut brokers) = Brokers::filled(replicas, &[]).await else { return };
+        brokers.restart_all_after(|it| replicas.iter().for_each(|id| it.flip_record(*id, 5))).await;
+        until_consumer_stops_at(&brokers, 5).await;
+        let last = brokers.put("new", Some("v")).await;
+
+        is_reported_until_accepted(&mut brokers, "t-0 from offset 5 to before 6").await;
+        brokers.until_consumed(&Vec::from_iter((0..5).chain(6..=last))).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn records_are_not_given_up_while_a_replica_is_away() {
+    let Some(mut brokers) = Brokers::filled(&[1, 2], &[]).await else { return };
+    [2, 1].into_iter().for_each(|id| assert!(brokers.stop(id).success()));
+    brokers.flip_record(1, 5);
+    brokers.restart(1).await;
+    until_consumer_stops_at(&brokers, 5).await;
+
+    for words in [ACCEPT, "topic trim t --partition 0 --unreadable 5-5 --yes"] {
+        brokers.until_command(words, 1, "broker 2 may have these records").await;
+    }
+    brokers.restart(2).await;
+    brokers.until_consumed(&Vec::from_iter(0..RECORDS)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn log_begins_after_the_oldest_segment_if_that_is_removed_on_all_brokers() {
+    let Some(mut brokers) = Brokers::filled(&[1, 2, 3], &SMALL_SEGMENTS).await else { return };
+    let second: i64 =
+        brokers.files(1, "t-0", ".log")[1].file_stem().unwrap().to_str().unwrap().parse().unwrap();
+    brokers
+        .restart_all_after(|it| {
+            (1..=3).for_each(|id| fs::remove_file(&it.files(id, "t-0", ".log")[0]).unwrap())
+        })
+        .await;
+    let last = brokers.put("new", Some("v")).await;
+
+    is_reported_until_accepted(&mut brokers, &format!("t-0 from offset 0 to {} or later", second - 1)).await;
+    brokers.until_consumed(&Vec::from_iter(second..=last)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn loss_of_all_disks_stays_in_health_until_it_is_accepted() {
+    let Some(mut brokers) = Brokers::filled(&[1, 2, 3], &[]).await else { return };
+    brokers.restart_all_after(|it| (1..=3).for_each(|id| fs::remove_dir_all(it.data_of(id)).unwrap())).await;
+    is_reported_until_accepted(&mut brokers, "no log for 1 partition (t-0)").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_replica_from_an_older_snapshot_does_not_reuse_committed_offsets() {
+    let Some(mut brokers) = Brokers::filled(&[1], &[]).await else { return };
+    let data = brokers.data_of(1);
+    let snapshot = data.with_extension("snapshot");
+    assert!(brokers.stop(1).success());
+    assert!(command("cp").arg("-a").args([&data, &snapshot]).status().unwrap().success());
+
+    brokers.restart(1).await;
+    let lost = brokers.put("lost", Some("v")).await;
+    brokers.until_command("group seek g --topic t --to-latest --yes", 0, "").await;
+    assert!(brokers.stop(1).success());
+    fs::remove_dir_all(&data).unwrap();
+    fs::rename(snapshot, data).unwrap();
+
+    brokers.restart(1).await;
+    assert_eq!(brokers.put("new", Some("v")).await, lost + 1);
+    brokers.until_command("cluster health", 1, &format!("t-0 from offset {RECORDS} to {lost}")).await;
+}

@@ -1,0 +1,60 @@
+//! Another replica has the records.
+
+use std::fs;
+
+use harness::eventually;
+
+use super::{Brokers, RECORDS, SMALL_SEGMENTS, consume, value_of};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_replicas_that_are_damaged_in_different_places_repair_each_other() {
+    for configs in [&SMALL_SEGMENTS[..], &[]] {
+        let Some(mut brokers) = Brokers::filled(&[1, 2], configs).await else { return };
+        brokers
+            .restart_all_after(|it| [(1, 20), (2, 3)].into_iter().for_each(|(id, at)| it.flip_record(id, at)))
+            .await;
+
+        brokers.until_consumed(&Vec::from_iter(0..RECORDS)).await;
+        brokers.until_command("cluster health", 0, "").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn deleted_key_does_not_return_with_a_replica_that_has_missed_its_tombstone() {
+    let compacted =
+        [("cleanup.policy", "compact"), ("delete.retention.ms", "1"), ("min.cleanable.dirty.ratio", "0")];
+    let Some(mut brokers) = Brokers::filled(&[1, 2], &[&compacted[..], &SMALL_SEGMENTS].concat()).await
+    else {
+        return;
+    };
+    assert!(brokers.stop(1).success());
+
+    let tombstone = brokers.put("0", None).await;
+    eventually("the tombstone expires", async || {
+        brokers.put("other", Some("v")).await;
+        let consumed = consume(&mut brokers.leader_of_t().await, "t", 0, 0).await;
+        consumed.is_ok_and(|all| all.iter().all(|(offset, _)| *offset != tombstone))
+    })
+    .await;
+
+    brokers.restart(1).await;
+    brokers.until_in_sync("t").await;
+    assert!(brokers.stop(2).success());
+    let consumed =
+        eventually("broker 1 serves", async || consume(&mut brokers.leader_of_t().await, "t", 0, 0).await)
+            .await;
+    assert_eq!(consumed[0], (1, value_of(1)));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn oldest_segment_comes_back_from_the_only_replica_that_has_it() {
+    let Some(mut brokers) = Brokers::filled(&[1, 2, 3], &SMALL_SEGMENTS).await else { return };
+    brokers
+        .restart_all_after(|it| {
+            (2..=3).for_each(|id| fs::remove_file(&it.files(id, "t-0", ".log")[0]).unwrap())
+        })
+        .await;
+
+    brokers.until_consumed(&Vec::from_iter(0..RECORDS)).await;
+    brokers.until_command("cluster health", 0, "").await;
+}
