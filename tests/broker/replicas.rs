@@ -521,8 +521,8 @@ async fn damaged_records_that_were_found_are_not_served_and_are_restored_from_an
         (next == 12).then_some(())
     })
     .await;
+    eventually("the segment is fetched again", async || std::fs::read(&path).unwrap() == good).await;
     in_sync(&mut peer, &name, 3).await;
     assert_eq!(trio.brokers[0].as_ref().unwrap().node().broker().cx.log_dirs.damaged().len(), 0);
-    assert_eq!(std::fs::read(&path).unwrap(), good, "fetched again");
     trio.stop().await;
 }

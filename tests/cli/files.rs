@@ -156,7 +156,8 @@ fn verify_succeeds_for_intact_log_and_exits_with_1_for_damaged_log() {
     std::fs::write(&file, bytes).unwrap();
     let bad = run(&["log", "verify", text(data.path())]);
     assert_eq!(bad.code, 1, "{bad:?}");
-    assert!(bad.stdout.contains("1 problem"), "{bad:?}");
+    assert!(bad.stdout.contains("2 problems"), "{bad:?}");
+    assert!(bad.stderr.contains("offsets 0-1 are damaged"), "{bad:?}");
     assert!(bad.stderr.contains("orders-0/00000000000000000000.log: position 0: batch crc"), "{bad:?}");
 }
 
@@ -190,19 +191,20 @@ fn lost_by_repair(segments: &[(i64, &[Vec<u8>])]) -> Range<i64> {
 
 #[test]
 fn repair_removes_the_batch_with_a_wrong_offset_and_keeps_the_others() {
-    for wrong in [0, 3, 4098] {
+    // Without checkpoints, a higher offset may follow a gap. The next batch is then in doubt too.
+    for (wrong, lost) in [(0, 2..4), (3, 2..10), (4098, 2..10)] {
         // Compaction has left a gap before the last one.
         let batches = [0, wrong, 4, 10].map(|base| batch(base, Codec::None));
-        assert_eq!(lost_by_repair(&[(0, &batches)]), 2..4, "{wrong}");
+        assert_eq!(lost_by_repair(&[(0, &batches)]), lost, "{wrong}");
         assert_eq!(lost_by_repair(&[(0, &batches[..2]), (4, &batches[2..])]), 2..4, "{wrong}");
     }
 }
 
 #[test]
-fn repair_tells_a_wrong_offset_from_a_gap_of_compaction() {
+fn repair_removes_both_batches_whose_offsets_overlap_after_a_gap() {
     // The intact offsets are 0, 8, 10 and 12.
-    for (bases, lost) in [([0, 9, 10, 12], 2..10), ([0, 8, 9, 12], 10..12), ([0, 8, 6, 12], 10..12)] {
-        assert_eq!(lost_by_repair(&[(0, &bases.map(|base| batch(base, Codec::None)))]), lost);
+    for bases in [[0, 9, 10, 12], [0, 8, 9, 12], [0, 8, 6, 12]] {
+        assert_eq!(lost_by_repair(&[(0, &bases.map(|base| batch(base, Codec::None)))]), 2..12);
     }
 }
 

@@ -20,7 +20,7 @@ use crate::broker::Broker;
 use crate::broker::errors::ApiError;
 use crate::client::reports::{UNREADABLE_OFFSET, UNREADABLE_TAG};
 use crate::protocol::error::ErrorCode;
-use crate::replication::{Partition, PartitionError};
+use crate::replication::PartitionError;
 use crate::tier::TierError;
 use crate::types::Offset;
 
@@ -69,15 +69,18 @@ async fn delete(
     who: &str,
 ) -> Result<Offset, ApiError> {
     access.topic(Operation::Delete, topic)?;
-    let partition = broker.cx.replica(topic, asked.partition_index)?;
     if asked.offset == UNREADABLE_OFFSET
         && let Some(offsets) = asked.unknown_tagged_fields.get(&UNREADABLE_TAG)
     {
-        let given_up =
-            tokio::time::timeout(timeout, give_up_unreadable(broker, &partition, offsets, who)).await;
+        let given_up = tokio::time::timeout(
+            timeout,
+            give_up_unreadable(broker, topic, asked.partition_index, offsets, who),
+        )
+        .await;
         return given_up.map_err(|_| ErrorCode::RequestTimedOut)?;
     }
 
+    let partition = broker.cx.replica(topic, asked.partition_index)?;
     if is_internal(topic) {
         let message = "records of an internal topic cannot be deleted";
         return Err(ApiError::new(ErrorCode::InvalidTopicException, message));
@@ -112,12 +115,21 @@ async fn delete(
 /// It does not wait for the role, which may itself wait for a manifest that is lost.
 async fn give_up_unreadable(
     broker: &Broker,
-    partition: &Partition,
+    topic: &str,
+    index: i32,
     offsets: &[u8],
     who: &str,
 ) -> Result<Offset, ApiError> {
     let offsets: Range<Offset> = serde_json::from_slice(offsets).map_err(|_| ErrorCode::InvalidRequest)?;
-    if broker.replicas.give_up(partition, &(offsets.start.get()..offsets.end.get()), who).await? {
+    let range = offsets.start.get()..offsets.end.get();
+    // The replica may have moved to another broker since its loss.
+    let partition = broker.cx.replica(topic, index);
+    if broker.replicas.accept_loss(topic, index, &range).await {
+        return Ok(partition.map(|partition| partition.start_or_zero()).unwrap_or_default());
+    }
+
+    let partition = partition?;
+    if broker.replicas.give_up(&partition, &range, who).await? {
         return Ok(partition.start_or_zero());
     }
 

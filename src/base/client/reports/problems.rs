@@ -170,7 +170,7 @@ enumeration! {
         StrayLogs => "stray_logs",
         /// Some records of a log are corrupt and not served.
         ///
-        /// Repair: Another replica repairs them. Without one, [repair the log](failures.md#records-are-corrupt).
+        /// Repair: Another replica repairs them. Without one, [give them up](failures.md#records-are-corrupt).
         DamagedRecords => "damaged_records",
         /// Logs are corrupt and not served, and no other replica has their records.
         ///
@@ -182,11 +182,11 @@ enumeration! {
         NotCompacted => "not_compacted",
         /// No replica has some committed records any more.
         ///
-        /// Repair: Check `log.dirs`, and that [no other broker has this id](failures.md#two-brokers-have-one-id). Then produce the records again from their source.
+        /// Repair: Check `log.dirs`, and that [no other broker has this id](failures.md#two-brokers-have-one-id). Then produce the records again from their source, and run `ketcd cluster accept-loss`.
         LostRecords => "lost_records",
         /// Logs are missing, and the number of their records is unknown.
         ///
-        /// Repair: Check `log.dirs`, and that [no other broker has this id](failures.md#two-brokers-have-one-id). Then produce the missing records again.
+        /// Repair: Check `log.dirs`, and that [no other broker has this id](failures.md#two-brokers-have-one-id). Then produce the missing records again, and run `ketcd cluster accept-loss`.
         LostLogs => "lost_logs",
         /// This broker was asked to stop, and waits until its partitions can do without it.
         ///

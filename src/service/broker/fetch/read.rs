@@ -485,7 +485,7 @@ fn why_missing(cx: &BrokerContext, PartitionKey { topic, index }: &PartitionKey)
 /// Reads records of either tier and, for `read_committed`, the aborted transactions among them.
 pub(in crate::broker) async fn read_with_aborted(
     partition: &Partition,
-    from: Offset,
+    mut from: Offset,
     options: ReadOptions,
     read_committed: bool,
 ) -> Result<(Read, Vec<AbortedTransaction>), PartitionError> {
@@ -498,6 +498,11 @@ pub(in crate::broker) async fn read_with_aborted(
         if from < log.log_start_offset() && partition.tier().is_some() {
             let (read, aborted) = partition.read_remote(from, options)?;
             return Ok((read, if read_committed { aborted } else { Vec::new() }));
+        }
+
+        if partition.is_lost_before_start(from) {
+            from = log.log_start_offset();
+            continue;
         }
 
         let read = read?;

@@ -10,15 +10,23 @@ use ketcd_base::warn;
 
 use super::Replicas;
 use super::offline::RETRY_AFTER;
+use crate::broker::context::BrokerContext;
 use crate::broker::peers::BrokerRequest;
 use crate::client::{BrokerConn, ClientError};
 use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::coordinator::group::command::{GroupKind, Name};
 use crate::coordinator::runtime::AnyCoordinator as _;
-use crate::replication::Partition;
-use crate::types::Offset;
+use crate::metadata::image::ClusterImage;
+use crate::replication::{Partition, election};
+use crate::types::{BrokerId, Offset};
 
-/// How long to wait for coordinators.
+/// How long to wait until all groups have coordinators. After a power failure, the brokers start one after the other.
+const COORDINATORS_TIMEOUT: Duration = Duration::from_secs(60);
+/// A new leader has seen its election within this time.
+const ROLES_BEGIN_WITHIN: Duration = Duration::from_secs(1);
+/// No log has this many records, but a client may commit any offset. Each 2^31 skipped ones take a batch.
+const PLAUSIBLE_OFFSET_MAX: i64 = 1 << 48;
+/// How long to wait at least for each later step.
 const GROUPS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A collection that is under way. A disk loses the records of all its logs at once, and they share it.
@@ -33,6 +41,9 @@ pub(super) struct Committed {
 
 impl Committed {
     fn add(&mut self, partition: (String, i32), offset: i64) {
+        if offset > PLAUSIBLE_OFFSET_MAX {
+            return;
+        }
         let largest = self.largest.entry(partition).or_default();
         *largest = offset.max(*largest);
     }
@@ -86,7 +97,12 @@ impl Replicas {
 }
 
 async fn collect(replicas: Arc<Replicas>) -> Arc<Committed> {
-    let Replicas { cx, peers, coordinators, .. } = &*replicas;
+    let replicas = &*replicas;
+    let Replicas { cx, peers, coordinators, .. } = replicas;
+    let deadline = tokio::time::Instant::now() + COORDINATORS_TIMEOUT;
+    let mut is_complete = tokio::time::timeout_at(deadline, until_groups_are_led(cx)).await.is_ok();
+    let deadline = deadline.max(tokio::time::Instant::now() + GROUPS_TIMEOUT);
+
     // Wait for the roles of the current image, so that the partitions of the offsets topic are known.
     let _ = cx.wait_until_applied(cx.image().revision, GROUPS_TIMEOUT).await;
     let coordinator = &coordinators.group;
@@ -95,7 +111,8 @@ async fn collect(replicas: Arc<Replicas>) -> Arc<Committed> {
             tokio::time::sleep(RETRY_AFTER).await;
         }
     };
-    let mut is_complete = tokio::time::timeout(GROUPS_TIMEOUT, loaded).await.is_ok();
+    is_complete &= tokio::time::timeout_at(deadline, loaded).await.is_ok();
+    let deadline = deadline.max(tokio::time::Instant::now() + GROUPS_TIMEOUT);
 
     let mut committed = Committed::default();
     let image = cx.image();
@@ -109,7 +126,7 @@ async fn collect(replicas: Arc<Replicas>) -> Arc<Committed> {
     });
 
     let responses = join_all(peers.others().into_iter().map(|id| async move {
-        tokio::time::timeout(GROUPS_TIMEOUT, peers.ask_broker(id, &ReadCommitted)).await.ok()?.ok()
+        tokio::time::timeout_at(deadline, read_committed(replicas, id)).await.ok().flatten()
     }));
     for response in responses.await {
         is_complete &= response.is_some();
@@ -124,6 +141,34 @@ async fn collect(replicas: Arc<Replicas>) -> Arc<Committed> {
         );
     }
     Arc::new(committed)
+}
+
+/// The leader of each partition of the offsets topic.
+fn coordinators_in(image: &ClusterImage) -> Vec<Option<BrokerId>> {
+    let partitions = image.topic(OFFSETS_TOPIC).into_iter().flat_map(|topic| &topic.partitions);
+    partitions.map(|state| election::leader_now(image, state)).collect()
+}
+
+async fn until_groups_are_led(cx: &BrokerContext) {
+    while coordinators_in(&cx.image()).contains(&None) {
+        tokio::time::sleep(RETRY_AFTER).await;
+    }
+
+    // Until then, another broker responds that it has no groups.
+    if coordinators_in(&cx.image()).iter().any(|leader| *leader != Some(cx.id())) {
+        tokio::time::sleep(ROLES_BEGIN_WITHIN).await;
+    }
+}
+
+/// Asks again for as long as the broker is a coordinator: it registers before it listens.
+async fn read_committed(replicas: &Replicas, broker: BrokerId) -> Option<Committed> {
+    loop {
+        let response = replicas.peers.ask_broker(broker, &ReadCommitted).await;
+        if response.is_ok() || !coordinators_in(&replicas.cx.image()).contains(&Some(broker)) {
+            return response.ok();
+        }
+        tokio::time::sleep(RETRY_AFTER).await;
+    }
 }
 
 /// Asks a coordinator until it has loaded its groups.

@@ -137,6 +137,20 @@ impl Partition {
         self.has_new_loss.store(true, Ordering::Relaxed);
     }
 
+    /// To be called before the log of a leader begins after these records, which no replica has.
+    pub fn note_lost_start(&self, missing: Missing) {
+        let mut lost = self.lost.lock();
+        let earlier = lost.filter(|earlier| earlier.to == missing.from);
+        *lost = Some(Missing { from: earlier.unwrap_or(missing).from, to: missing.to });
+    }
+
+    /// Whether only lost records lie between the offset `from` and the log start. A consumer there reads on: as out of range, most would skip
+    /// the whole log.
+    pub fn is_lost_before_start(&self, from: Offset) -> bool {
+        let start = self.log.log_start_offset();
+        from < start && self.lost().is_some_and(|lost| lost.from <= from && lost.to == start)
+    }
+
     /// Makes the next leadership wait for `end`, which the log has once reached, and skip the offsets that it lacks. To be called before
     /// [`Partition::apply`].
     pub fn set_least_end(&self, end: BoxFuture<'static, Offset>) {

@@ -13,6 +13,8 @@ pub(in crate::log) enum Aborted {
     /// Only the batches can tell.
     #[default]
     Unknown,
+    /// Some were in a later segment whose file is missing, and may concern any earlier record.
+    Lost,
 }
 
 impl Aborted {
@@ -40,7 +42,7 @@ impl Segment {
     pub fn with_aborted<T>(&self, read: impl FnOnce(&[AbortedTransaction]) -> T) -> Option<T> {
         match &*self.aborted.lock() {
             Aborted::Loaded(transactions) => Some(read(transactions)),
-            Aborted::InFile(_) | Aborted::Unknown => None,
+            Aborted::InFile(_) | Aborted::Unknown | Aborted::Lost => None,
         }
     }
 
@@ -48,12 +50,16 @@ impl Segment {
         matches!(*self.aborted.lock(), Aborted::Unknown)
     }
 
+    pub fn are_aborted_lost(&self) -> bool {
+        matches!(*self.aborted.lock(), Aborted::Lost)
+    }
+
     /// The sum that the `.txnindex` should have.
     pub fn aborted_sum(&self) -> Option<FileSum> {
         match &*self.aborted.lock() {
             Aborted::Loaded(transactions) => Some(sum_of(transactions)),
             Aborted::InFile(sum) => *sum,
-            Aborted::Unknown => None,
+            Aborted::Unknown | Aborted::Lost => None,
         }
     }
 

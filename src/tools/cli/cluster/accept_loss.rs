@@ -59,6 +59,11 @@ pub async fn run(args: AcceptLossArgs) -> Outcome {
         return Ok(());
     }
 
+    if ranges.iter().any(|it| it.range.is_damaged) {
+        message!(
+            "warning: the end of a transaction may be among damaged records: see \"Records are corrupt\" in docs/failures.md"
+        );
+    }
     let all = count(ranges.len(), "range");
     confirm(args.yes, &format!("give up the lost and damaged records in {all}"))?;
     give_up(&mut cluster, &ranges).await?;

@@ -88,6 +88,12 @@ pub async fn run(args: RepairArgs) -> Outcome {
         );
     }
 
+    if !found.is_empty() {
+        message!(
+            "warning: a repaired log never fetches these records again. If another replica has them, start the broker instead"
+        );
+    }
+
     let holes = count(found.len(), "damaged range");
     if args.execute {
         repair::apply(&volume, name, &patches).map_err(cannot)?;

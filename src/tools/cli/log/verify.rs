@@ -166,7 +166,6 @@ mod tests {
         );
         let problems = fixture.problems(false);
         let expected = [
-            "are damaged",
             "crc",
             "leader epoch 0 comes after 7",
             "offset 1 comes again",

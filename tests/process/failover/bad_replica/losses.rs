@@ -67,6 +67,11 @@ async fn log_begins_after_the_oldest_segment_if_that_is_removed_on_all_brokers()
         .await;
     let last = brokers.put("new", Some("v")).await;
 
+    let waiting = eventually("a consumer at the old start reads on", async || {
+        consume(&mut brokers.leader_of_t().await, "t", 0, 0).await
+    });
+    assert_eq!(waiting.await[0].0, second);
+
     is_reported_until_accepted(&mut brokers, &format!("t-0 from offset 0 to {} or later", second - 1)).await;
     brokers.until_consumed(&Vec::from_iter(second..=last)).await;
 }
@@ -89,11 +94,17 @@ async fn only_replica_from_an_older_snapshot_does_not_reuse_committed_offsets() 
     brokers.restart(1).await;
     let lost = brokers.put("lost", Some("v")).await;
     brokers.until_command("group seek g --topic t --to-latest --yes", 0, "").await;
-    assert!(brokers.stop(1).success());
-    fs::remove_dir_all(&data).unwrap();
-    fs::rename(snapshot, data).unwrap();
+    // Broker 1 starts first, while the group has no coordinator.
+    brokers
+        .restart_all_after(|_| {
+            fs::remove_dir_all(&data).unwrap();
+            fs::rename(snapshot, data).unwrap();
+        })
+        .await;
 
-    brokers.restart(1).await;
     assert_eq!(brokers.put("new", Some("v")).await, lost + 1);
+
+    brokers.until_command("cluster drain 1 --replicas --wait", 0, "").await;
     brokers.until_command("cluster health", 1, &format!("t-0 from offset {RECORDS} to {lost}")).await;
+    brokers.until_command(ACCEPT, 0, "1 range given up").await;
 }

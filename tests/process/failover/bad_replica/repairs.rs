@@ -58,3 +58,25 @@ async fn oldest_segment_comes_back_from_the_only_replica_that_has_it() {
     brokers.until_consumed(&Vec::from_iter(0..RECORDS)).await;
     brokers.until_command("cluster health", 0, "").await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn damaged_replica_stays_in_sync_while_writes_need_it() {
+    let Some(mut brokers) = Brokers::filled(&[1, 2, 3], &[("min.insync.replicas", "2")]).await else {
+        return;
+    };
+    assert!(brokers.stop(1).success());
+    brokers.flip_record(1, 5);
+    brokers.restart(1).await;
+    brokers.until_in_sync("t").await;
+    assert!(brokers.stop(3).success());
+
+    // Each round takes at least one attempt of the repair.
+    for _ in 0..3 {
+        brokers.until_command("cluster elect", 0, "").await;
+        brokers.until_consumed(&Vec::from_iter(0..RECORDS)).await;
+        brokers.until_command("cluster health", 1, "t-0 from offset 5 to before 6").await;
+    }
+
+    brokers.restart(3).await;
+    brokers.until_command("cluster health", 0, "").await;
+}

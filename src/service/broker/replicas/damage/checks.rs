@@ -17,7 +17,7 @@ use crate::broker::replicas::Replicas;
 use crate::client::reports::{HOLES, HolesQuestion, ReplicaHoles};
 use crate::log::{HoleKind, Log};
 use crate::metadata::image::ClusterImage;
-use crate::replication::{Partition, election};
+use crate::replication::{Partition, election, members};
 use crate::types::{BrokerId, Offset};
 
 /// A small log is checked within this time.
@@ -121,9 +121,22 @@ impl Replicas {
 
         let must_wait = is_in_sync(&image, id, question.asker)
             && checks.iter().any(|(other, check)| check.is_in_repair(&image, id, *other, now));
-        let is_agreed = check.outcome() == Some(true) && !must_wait;
+        let is_agreed =
+            check.outcome() == Some(true) && !must_wait && !self.is_needed_for_writes(&image, question);
         checks.insert(question.asker, Check { asked_at: now, is_agreed, ..check });
         is_agreed
+    }
+
+    /// A copy may take hours, and consumers are served meanwhile.
+    fn is_needed_for_writes(&self, image: &ClusterImage, question: &HolesQuestion) -> bool {
+        image.at(question.topic_id, question.partition).found().is_some_and(|(topic, state)| {
+            members::needs(
+                image,
+                state,
+                question.asker,
+                self.cx.election_rules(image, topic).min_insync_replicas,
+            )
+        })
     }
 
     pub(super) fn forget_old_checks(&self) {

@@ -11,9 +11,9 @@ use crate::client::reports::ReplicaHoles;
 use crate::log::{Hole, Missing};
 use crate::metadata::txn::partitions::{PartitionChange, Precondition};
 use crate::protocol::error::ErrorCode;
+use crate::replication::Partition;
 use crate::replication::election::{self, LeaderTransfer};
 use crate::replication::holes::{self, Others};
-use crate::replication::{Partition, PartitionError};
 use crate::types::Offset;
 
 /// The author of a removal, as `ketcd why` shows it.
@@ -65,6 +65,7 @@ impl Replicas {
             return;
         }
 
+        partition.note_lost_start(missing);
         match log.delete_records_before(first, WITHOUT_FILES).await {
             Ok(_) => {
                 warn!(partition = %partition.name(), from = %missing.from, to = %first, "no replica has the oldest segments: the log begins after them");
@@ -76,18 +77,13 @@ impl Replicas {
         }
     }
 
-    /// Accepts the loss with exactly these offsets, or gives up the holes within them. Returns whether there was either.
+    /// Gives up the holes within `offsets`. Returns whether there were any.
     pub async fn give_up(
         &self,
         partition: &Partition,
         offsets: &Range<i64>,
         who: &str,
     ) -> Result<bool, ApiError> {
-        if self.reported.remove_loss(partition, offsets) {
-            self.store_reported().await;
-            return Ok(true);
-        }
-
         partition.check_leader(None)?;
         let mut holes = self.holes_to_give_up(partition);
         holes.retain(|hole| offsets.start <= hole.offsets.start && hole.offsets.end <= offsets.end);
@@ -102,7 +98,9 @@ impl Replicas {
             }
         }
 
-        let patches = partition.log().give_up(holes).await.map_err(PartitionError::from)?;
+        let patches = partition.log().give_up(holes).await;
+        let patches =
+            patches.map_err(|error| ApiError::new(ErrorCode::KafkaStorageError, error.to_string()))?;
         for patch in &patches {
             let lost = patch.hole.lost_offsets();
             warn!(partition = %partition.name(), from = lost.start, to = lost.end, who, may_lose_marker = patch.may_lose_marker, "damaged records are given up");

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Replicas;
 use crate::replication::{Partition, Role};
-use crate::types::TopicPartition;
+use crate::types::{Offset, TopicPartition};
 
 /// Interval of the attempts.
 pub(super) const PACE: Duration = Duration::from_secs(1);
@@ -56,9 +56,16 @@ async fn attempt(replicas: Arc<Replicas>, partition: Arc<Partition>) {
         replicas.lead_with_holes(&partition).await;
     } else if let Some(from) = partition.start_of_repair()
         && let Some(leader) = replicas.leader_that_serves(&partition, from).await
+        && is_intact_before(&partition, from).await
     {
         repair::cut_and_rejoin(&replicas.cx, &partition, from, leader).await;
     }
+}
+
+/// Checks the segment that a cut at `from` would make the active one. With a hole there, the next attempt begins earlier.
+async fn is_intact_before(partition: &Partition, from: Offset) -> bool {
+    let checked = partition.log().check_offsets(from.get() - 1..from.get()).await;
+    checked.is_ok() && partition.start_of_repair() == Some(from)
 }
 
 impl Replicas {

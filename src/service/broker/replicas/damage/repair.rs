@@ -66,6 +66,10 @@ async fn truncate_later(cx: &BrokerContext, partition: &Partition, from: Offset)
         if !is_held || partition.offline_state().is_none() || partition.log().damage().is_some() {
             return;
         }
+        if partition.log().start_of_repair().is_some_and(|earlier| earlier < from) {
+            // The leader has not agreed to that cut.
+            return partition.rejoin();
+        }
         match partition.log().cut_from(from).await {
             Ok(_) => return partition.rejoin(),
             Err(cause) => {

@@ -44,20 +44,25 @@ impl Reported {
             to.get(),
         ));
     }
-
-    pub(super) fn remove_loss(&self, partition: &Partition, offsets: &Range<i64>) -> bool {
-        Arc::make_mut(&mut self.current.lock().losses).remove(&(id_of(partition), offsets.start, offsets.end))
-    }
 }
 
 impl Replicas {
     /// The records that this broker has led without, until an operator accepts that.
     pub fn losses(&self) -> Vec<(TopicPartition, Range<i64>)> {
-        let losses = self.contents().losses;
-        losses
-            .iter()
-            .filter_map(|(id, from, to)| Some((self.held(*id)?.name().clone(), *from..*to)))
-            .collect()
+        let image = self.cx.image();
+        let name = |(topic, index)| Some(TopicPartition::new(image.topic_by_id(topic)?.name.clone(), index));
+        self.contents().losses.iter().filter_map(|(id, from, to)| Some((name(*id)?, *from..*to))).collect()
+    }
+
+    /// Ends the report of the loss with exactly these offsets. Returns whether there was one.
+    pub async fn accept_loss(&self, topic: &str, index: i32, offsets: &Range<i64>) -> bool {
+        let Some(id) = self.cx.image().topic(topic).map(|topic| (topic.id, index)) else { return false };
+        let was_reported =
+            Arc::make_mut(&mut self.reported.current.lock().losses).remove(&(id, offsets.start, offsets.end));
+        if was_reported {
+            self.store_reported().await;
+        }
+        was_reported
     }
 
     /// The holes of all logs here, by partition.
@@ -78,11 +83,12 @@ impl Replicas {
         let mut ranges: Vec<_> =
             self.losses().into_iter().map(|(name, offsets)| range(&name, offsets, false)).collect();
         for partition in self.with_holes().iter().filter(|partition| partition.check_leader(None).is_ok()) {
-            // A repair rewrites a whole segment.
-            for of_segment in
-                self.holes_to_give_up(partition).chunk_by(|one, other| one.segment == other.segment)
-            {
-                let ends = of_segment.first().zip(of_segment.last());
+            // A repair rewrites a whole segment, and covers adjacent missing ones at once.
+            let are_joined = |one: &Hole, next: &Hole| {
+                one.segment == next.segment || one.offsets.end == next.offsets.start
+            };
+            for joined in self.holes_to_give_up(partition).chunk_by(are_joined) {
+                let ends = joined.first().zip(joined.last());
                 ranges.extend(ends.map(|(first, last)| {
                     range(partition.name(), first.offsets.start..last.offsets.end, true)
                 }));

@@ -171,7 +171,7 @@ impl Log {
     /// [`find_in_batch`] for the batch at `position`.
     fn find_in_batch(
         &self,
-        segment: &Segment,
+        segment: &Arc<Segment>,
         map: &Map,
         position: u32,
         header: &BatchHeader,
@@ -179,7 +179,7 @@ impl Log {
         from: i64,
     ) -> Result<Option<FoundOffset>, ReadError> {
         map.populate(position as usize..next_position(position, header) as usize)
-            .map_err(|error| self.log_dir().fail_unless_temporary("read", error))?;
+            .map_err(|error| self.read_failed(segment, error))?;
         let Some((header, bytes)) = segment.batch_at(map, position) else { return Ok(None) };
         find_in_batch(&header, &bytes, timestamp, from, &self.config_ref()).map_err(|reason| {
             ReadError::Damaged { segment: offset(segment.base_offset()), position, reason: reason.into() }

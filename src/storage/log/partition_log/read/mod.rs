@@ -5,9 +5,10 @@
 mod ahead;
 pub(in crate::log) mod by_timestamp;
 pub(super) mod read_committed;
+mod segment_files;
 mod uncommitted;
 
-use std::io::{self, ErrorKind};
+use std::io::ErrorKind;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,13 +18,9 @@ use smallvec::SmallVec;
 
 use self::uncommitted::UncommittedRead;
 use super::Log;
-use super::recovery::replay::load_aborted;
 use crate::log::background::io_threads::Work;
 use crate::log::error::{ReadError, Unusable};
-use crate::log::format::file_names::SegmentFile;
 use crate::log::format::offset;
-use crate::log::segment::holes::{Hole, HoleKind};
-use crate::log::segment::index::NotLoaded;
 use crate::log::segment::scan::next_position;
 use crate::log::segment::{BlockingIo, Segment};
 use crate::sys::{FilesOfSlices, Map, MappedFile};
@@ -166,7 +163,7 @@ impl Log {
                 let log_dir = self.log_dir();
                 let _call = log_dir.volume.pending().begin("read");
                 map.populate(range.start as usize..range.end as usize)
-                    .map_err(|error| log_dir.fail_unless_temporary("read", error).into())
+                    .map_err(|error| self.read_failed(&segment, error))
             }
         }
     }
@@ -181,83 +178,6 @@ impl Log {
             self.provide(need)?;
         }
         Ok(segment.map(length, length).ok())
-    }
-
-    /// Lets `open` use the files of a segment while they keep their names. If its records are missing, that is damage.
-    fn load(&self, segment: &Arc<Segment>, open: impl FnOnce() -> io::Result<()>) -> Result<(), ReadError> {
-        let no_swap = self.hold_file_names();
-        let opened = if segment.is_replaced() { Err(ErrorKind::NotFound.into()) } else { open() };
-        drop(no_swap);
-
-        match opened {
-            Ok(()) => Ok(()),
-            // It was deleted meanwhile: the next attempt sees the new segments.
-            Err(error) if error.kind() == ErrorKind::NotFound && !self.has_segment(segment) => Ok(()),
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                Err(self.note_bad_file(segment, HoleKind::MissingFile, &error))
-            }
-            Err(error) if error.kind() == ErrorKind::InvalidData => {
-                Err(self.note_bad_file(segment, HoleKind::UnreadableFile, &error))
-            }
-            Err(error) => Err(self.log_dir().write_error("open of a segment", error).into()),
-        }
-    }
-
-    fn note_bad_file(&self, segment: &Segment, kind: HoleKind, error: &io::Error) -> ReadError {
-        let base = segment.base_offset();
-        let reason = format!("{}: {error}", SegmentFile::Log.name(base));
-        let hole = Hole {
-            segment: base,
-            bytes: 0..segment.size_bytes(),
-            offsets: base..segment.end_offset(),
-            kind,
-            reason,
-        };
-        self.note_holes(segment, vec![hole.clone()]);
-        hole.error()
-    }
-
-    /// Forgets the holes of files that can be opened again, for example with another owner.
-    pub fn retry_bad_files(self: &Arc<Self>) -> MaybeFuture<Result<(), ReadError>> {
-        self.when_open(Work::Read, |log| {
-            let is_of_file =
-                |hole: &Hole| matches!(hole.kind, HoleKind::MissingFile | HoleKind::UnreadableFile);
-            for segment in
-                log.segments().unwrap_or_default().iter().filter(|segment| segment.size_bytes() > 0)
-            {
-                if segment.holes().iter().any(is_of_file)
-                    && log.load(segment, || log.open_segment(segment)).is_ok()
-                {
-                    segment.set_holes(Vec::new());
-                }
-            }
-            Ok(())
-        })
-    }
-
-    /// Maps a sealed segment and its offset index. Blocks on the disk.
-    fn open_segment(&self, segment: &Arc<Segment>) -> io::Result<()> {
-        let directory = self.directory();
-        let volume = &self.log_dir().volume;
-        let end_position = segment.size_bytes();
-        let base = segment.base_offset();
-        let file = volume.open_file(&SegmentFile::Log.path(&directory, base)).map_err(|error| match error
-            .kind()
-        {
-            ErrorKind::PermissionDenied => io::Error::new(ErrorKind::InvalidData, error),
-            _ => error,
-        })?;
-        if file.size()? < u64::from(end_position) {
-            return Err(io::Error::new(ErrorKind::InvalidData, "a segment is shorter than it was"));
-        }
-        let map = file.map(end_position as usize)?;
-
-        if segment.with_aborted(|_| ()).is_none() {
-            load_aborted(self, &self.segments().unwrap_or_default(), segment)?;
-        }
-
-        segment.set_map(map);
-        self.load_index(segment, SegmentFile::Index, NotLoaded(0))
     }
 
     fn read_now(&self, from: i64, options: &ReadOptions) -> Result<Read, BlockingIo> {

@@ -146,6 +146,15 @@ impl AbortedSearch {
             match segment.with_aborted(|all| transactions::select(all, start, end, &mut self.found)) {
                 Some(true) => break,
                 Some(false) => {}
+                None if segment.are_aborted_lost() => {
+                    let reason = "a segment with aborted transactions is missing".into();
+                    let lost = ReadError::Damaged {
+                        segment: offset(segment.base_offset()),
+                        position: segment.size_bytes(),
+                        reason,
+                    };
+                    return Err(BlockingIo::Failed(lost));
+                }
                 None if number == 0 => return Err(BlockingIo::Segment(Arc::clone(segment))),
                 None => {
                     self.next = Some(segment.base_offset());

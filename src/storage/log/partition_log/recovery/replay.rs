@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use ketcd_base::warn;
 
+use super::sealed::judge_end;
 use crate::log::format::file_names::SegmentFile;
 use crate::log::log_dir::gate;
 use crate::log::partition_log::Log;
@@ -20,7 +21,7 @@ use crate::log::producers::transactions::{self, AbortedTransaction, OngoingTrans
 use crate::log::producers::{Producers, snapshot};
 use crate::log::segment::Segment;
 use crate::log::segment::aborted::{Aborted, sum_of};
-use crate::log::segment::list::Rows;
+use crate::log::segment::list::{Row, Rows};
 use crate::log::segment::listing::Listing;
 use crate::log::segment::scan::{ScanOptions, scan_from};
 use crate::protocol::records::batch::BATCH_HEADER_BYTES;
@@ -134,7 +135,8 @@ fn load(
     for segment in segments {
         let has_index = listing.aborted.contains(&segment.base_offset());
         if segment.end_offset() <= from {
-            segment.set_aborted(stored_aborted(segment, listing, rows));
+            let is_lost = precedes_missing_aborts(log, segment, listing, rows)?;
+            segment.set_aborted(if is_lost { Aborted::Lost } else { stored_aborted(segment, listing, rows) });
             if segment.are_aborted_unknown() && segment.listed_end().is_some() {
                 // Recovery has rebuilt the other indexes, so the next opening would not notice.
                 load_aborted(log, segments, segment)?;
@@ -159,15 +161,27 @@ fn load(
     Ok(producers)
 }
 
+/// Whether a row or a `.txnindex` shows aborted transactions in a missing segment, whose offsets `segment` has taken.
+fn precedes_missing_aborts(log: &Log, segment: &Segment, listing: &Listing, rows: &Rows) -> io::Result<bool> {
+    let later = segment.base_offset() + 1..segment.end_offset();
+    let has_index = !later.is_empty() && listing.aborted.range(later.clone()).next().is_some();
+    if has_index && !segment.has_holes() {
+        judge_end(log, rows, segment, later.end)?;
+    }
+
+    let has_aborts =
+        |row: &Row| later.contains(&row.end.base_offset) && row.aborted.is_some_and(|sum| sum.bytes > 0);
+    Ok(segment.has_holes() && (has_index || rows.iter().any(has_aborts)))
+}
+
 /// Where the aborted transactions of a sealed segment are, without reading a file.
 fn stored_aborted(segment: &Segment, listing: &Listing, rows: &Rows) -> Aborted {
     let base = segment.base_offset();
     match rows.at(base, segment.size_bytes()).and_then(|row| row.aborted) {
-        _ if segment.size_bytes() == 0 => Aborted::NONE,
         Some(sum) if sum.bytes == 0 => Aborted::NONE,
         Some(sum) => Aborted::InFile(Some(sum)),
         None if listing.aborted.contains(&base) => Aborted::InFile(None),
-        None if listing.lacks_indexes_of(base) => Aborted::Unknown,
+        None if segment.size_bytes() > 0 && listing.lacks_indexes_of(base) => Aborted::Unknown,
         None => Aborted::NONE,
     }
 }

@@ -108,6 +108,6 @@ impl Log {
         let end = first.map_or(stride_end, |first| next_position(from, &first).max(stride_end));
 
         let scanned = resume(&map.first(end as usize), found, options, |_, _| {});
-        Ok(scanned.map_err(|error| self.log_dir().fail_unless_temporary("read", error))?)
+        scanned.map_err(|error| self.read_failed(segment, error))
     }
 }

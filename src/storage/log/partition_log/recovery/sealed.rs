@@ -47,7 +47,7 @@ pub(super) fn sealed_before(
 }
 
 /// Finds the holes after the last intact row of a segment that may be cut, or followed by a missing one.
-fn judge_end(log: &Log, rows: &Rows, segment: &Segment, end: i64) -> io::Result<()> {
+pub(super) fn judge_end(log: &Log, rows: &Rows, segment: &Segment, end: i64) -> io::Result<()> {
     let base = segment.base_offset();
     let file = log.log_dir().volume.open_file(&SegmentFile::Log.path(&log.directory(), base))?;
     let start =

@@ -68,7 +68,7 @@ impl Log {
         let Some(map) = self.map_again(segment, end_position)? else { return Ok(()) };
         let map = map.first(end_position as usize);
         let base = segment.base_offset();
-        let failed = |error| self.log_dir().fail_unless_temporary("read", error);
+        let failed = |error| self.read_failed(segment, error);
 
         let options = ScanOptions {
             verify_from: i64::MIN,

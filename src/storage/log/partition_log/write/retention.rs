@@ -288,7 +288,7 @@ impl Log {
         let position = self.retry(|| segment.position_of(&map, base + i64::from(last)))?;
 
         let found = scan_from(&map.first(size as usize), position, ScanOptions::known(base), |_, _| {});
-        Ok(found.map_err(|error| self.log_dir().fail_unless_temporary("read", error))?.end.largest.0)
+        Ok(found.map_err(|error| self.read_failed(segment, error))?.end.largest.0)
     }
 
     /// The time from which a segment ages: its largest timestamp or, if its records have no timestamps, the last write of its file

@@ -130,8 +130,8 @@ fn try_segment(topic: Topic, stop: Stop, name: &str, fault: FileFault) {
 
     let lost = holes[0].lost_offsets();
     let mut visible = visible_offsets(&log);
-    if topic == Topic::Transactional {
-        // The marker of the record before the hole may be lost.
+    if topic == Topic::Transactional && (stop == Stop::Killed || lost.end == 24) {
+        // No index has the last markers.
         visible.retain(|offset| offset + 1 != lost.start);
         expected.retain(|offset| offset + 1 != lost.start);
     }
@@ -230,6 +230,37 @@ fn time_index_alone_deletes_no_segment() {
 #[test]
 fn missing_segment_of_a_compacted_log_is_a_hole() {
     try_segment(Topic::Compacted, Stop::Clean, &SegmentFile::Log.name(6), FileFault::Removed);
+}
+
+#[test]
+fn missing_segment_does_not_show_the_earlier_records_that_it_has_aborted() {
+    for endings in [&["06.log"][..], &["06.log", SEGMENT_LIST], &["06.log", "06.txnindex"]] {
+        let (mut fixture, _) = stopped_log(Topic::Transactional, Stop::Clean);
+        remove_files(&fixture, endings);
+        let (log, _) = open(&mut fixture, Topic::Transactional);
+        log.aborted_transactions(at(5), at(6)).wait_blocking().unwrap_err();
+    }
+    try_segment(Topic::Transactional, Stop::Clean, &SegmentFile::Log.name(6), FileFault::Removed);
+}
+
+#[test]
+fn files_that_are_removed_or_emptied_while_they_are_mapped_are_holes_until_they_return() {
+    let (mut fixture, expected) = stopped_log(Topic::Transactional, Stop::Clean);
+    let (log, _) = open(&mut fixture, Topic::Transactional);
+    visible_offsets(&log);
+    let paths = [0, 6, 18].map(|base| fixture.file(&SegmentFile::Log.name(base)));
+    let contents = paths.clone().map(|path| fs::read(path).unwrap());
+
+    remove_files(&fixture, &["00.log", "06.log"]);
+    FileFault::Emptied.apply(&paths[2]);
+    for offsets in [0..1, 18..19] {
+        log.check_offsets(offsets).wait_blocking().unwrap();
+    }
+    assert_eq!(offsets_of(&log.holes(), 0), [0..6, 6..12, 18..24]);
+
+    paths.iter().zip(contents).for_each(|(path, bytes)| fs::write(path, bytes).unwrap());
+    log.retry_bad_files().wait_blocking().unwrap();
+    assert_eq!(visible_offsets(&log), expected);
 }
 
 mod long {

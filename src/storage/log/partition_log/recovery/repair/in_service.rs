@@ -63,16 +63,22 @@ impl Log {
         };
         let found = holes_in(&log_dir.volume, &directory, &bases, evidence, is_chosen)?;
 
+        let segments = self.segments().unwrap_or_default();
+        let segment_of = |hole: &Hole| segments.iter().find(|segment| segment.base_offset() == hole.segment);
+        let is_named =
+            |offset| holes.iter().any(|hole| (hole.offsets.start..=hole.offsets.end).contains(&offset));
         let is_agreed = |new: &Hole| {
-            !new.is_ahead_of(evidence.log_start)
-                || holes.iter().any(|hole| {
-                    hole.offsets.start <= new.offsets.end && new.offsets.start <= hole.offsets.end
-                })
+            // The hole of a missing file includes the gap of compaction before it.
+            let follows_gap = new.bytes.is_empty()
+                && evidence.gaps
+                && segment_of(new).is_some_and(|it| is_named(it.end_offset()));
+            let has_named_start = follows_gap || is_named(new.offsets.start.max(evidence.log_start));
+            !new.is_ahead_of(evidence.log_start) || (has_named_start && is_named(new.offsets.end))
         };
+
         if let Some(other) = found.iter().find(|new| !is_agreed(new)) {
             // Another replica may have these records.
-            let segments = self.segments().unwrap_or_default();
-            if let Some(segment) = segments.iter().find(|segment| segment.base_offset() == other.segment) {
+            if let Some(segment) = segment_of(other) {
                 self.note_holes(
                     segment,
                     found.iter().filter(|hole| hole.segment == other.segment).cloned().collect(),

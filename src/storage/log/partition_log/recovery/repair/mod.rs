@@ -16,6 +16,7 @@ use self::holes::read_list;
 pub use self::patches::{Patch, patches};
 use crate::log::format::file_names::{SEGMENT_LIST, SegmentFile};
 use crate::log::log_dir::gate;
+use crate::log::producers::transactions::encode_index;
 use crate::log::segment::scan::map_segment;
 use crate::sys::{DataFile, Map, Volume};
 
@@ -32,7 +33,9 @@ pub fn apply(volume: &Arc<Volume>, partition: &str, patches: &[Patch]) -> io::Re
     for of_segment in patches.chunk_by(|one, other| one.hole.segment == other.hole.segment) {
         let Some(last) = of_segment.last() else { continue };
         let base = last.hole.segment;
-        remove_rows(volume, partition, base..last.hole.offsets.end.max(base + 1))?;
+        let offsets = base..last.hole.offsets.end.max(base + 1);
+        remove_rows(volume, partition, offsets.clone())?;
+        join_txn_indexes(volume, partition, offsets)?;
 
         let path = SegmentFile::Log.path(partition, base);
         if volume.file_size(&path)?.is_some() {
@@ -52,6 +55,16 @@ fn remove_rows(volume: &Volume, partition: &str, bases: Range<i64>) -> io::Resul
     };
     rows.retain(|row| !bases.contains(&row.end.base_offset));
     volume.write_atomically(&format!("{partition}/{SEGMENT_LIST}"), &rows.encode(header))
+}
+
+/// Gives the segment at the start of `offsets` the aborted transactions of the missing ones whose markers it gets.
+fn join_txn_indexes(volume: &Volume, partition: &str, offsets: Range<i64>) -> io::Result<()> {
+    let path = |base| SegmentFile::TxnIndex.path(partition, base);
+    let (aborted, missing) = patches::read_aborted(volume, partition, offsets.clone())?;
+    if !missing.is_empty() {
+        volume.write_atomically(&path(offsets.start), &encode_index(&aborted))?;
+    }
+    missing.into_iter().try_for_each(|base| gate::remove_other_file(volume, &path(base)))
 }
 
 fn rewrite_segment(volume: &Arc<Volume>, partition: &str, base: i64, patches: &[Patch]) -> io::Result<()> {

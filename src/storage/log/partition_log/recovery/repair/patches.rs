@@ -12,6 +12,7 @@ use crate::log::log_dir::on_disk::read_epochs;
 use crate::log::producers::transactions::{AbortedTransaction, decode_index};
 use crate::log::producers::{Producers, snapshot};
 use crate::log::segment::holes::{Hole, HoleKind};
+use crate::log::segment::listing::Listing;
 use crate::log::segment::scan::{ScanOptions, map_segment, scan_from};
 use crate::protocol::records::batch::{self, BATCH_HEADER_BYTES, BatchHeader};
 use crate::protocol::records::marker::EndMarker;
@@ -34,7 +35,9 @@ pub fn patches(volume: &Arc<Volume>, partition: &str, holes: &[Hole]) -> io::Res
     for of_segment in holes.chunk_by(|one, other| one.segment == other.segment) {
         let base = of_segment.first().map_or(0, |first| first.segment);
         let map = if_present(map_segment(volume, partition, base))?;
-        let mut state = LogState::at_segment(volume, partition, base)?;
+        let end = of_segment.last().map_or(base, |last| last.offsets.end);
+        let (aborted, _) = read_aborted(volume, partition, base..end)?;
+        let mut state = LogState::at_segment(volume, partition, base, aborted)?;
 
         let mut position = 0;
         for hole in of_segment {
@@ -51,6 +54,28 @@ pub fn patches(volume: &Arc<Volume>, partition: &str, holes: &[Hole]) -> io::Res
     Ok(patches)
 }
 
+/// The aborted transactions of the segment at the start of `offsets`, and of missing ones within them. Also returns the base offsets of those.
+/// Without an intact index no marker is restored, which [`Patch::may_lose_marker`] reports.
+pub(super) fn read_aborted(
+    volume: &Volume,
+    partition: &str,
+    offsets: Range<i64>,
+) -> io::Result<(Vec<AbortedTransaction>, Vec<i64>)> {
+    let mut missing = Vec::from_iter(Listing::read(volume, partition)?.unwrap_or_default().aborted);
+    missing.retain(|base| offsets.start < *base && *base < offsets.end);
+
+    let mut aborted = Vec::new();
+    for &base in [offsets.start].iter().chain(&missing) {
+        let file = volume.read(&SegmentFile::TxnIndex.path(partition, base))?.unwrap_or_default();
+        aborted.extend(decode_index(&file, base, i64::MAX).unwrap_or_default());
+    }
+
+    // An interrupted repair may have joined the indexes already.
+    aborted.sort_by_key(|transaction| transaction.last_offset);
+    aborted.dedup();
+    Ok((aborted, missing))
+}
+
 /// What a patch takes from the log before it, and from the other files.
 struct LogState {
     epochs: Epochs,
@@ -61,7 +86,12 @@ struct LogState {
 }
 
 impl LogState {
-    fn at_segment(volume: &Volume, partition: &str, base: i64) -> io::Result<Self> {
+    fn at_segment(
+        volume: &Volume,
+        partition: &str,
+        base: i64,
+        aborted: Vec<AbortedTransaction>,
+    ) -> io::Result<Self> {
         let mut epochs = Epochs::new(read_epochs(volume, partition)?.unwrap_or_default());
         if let Some((_, rows)) = read_list(volume, partition)? {
             for &(epoch, start_offset) in rows.iter().flat_map(|row| &row.epochs) {
@@ -69,11 +99,8 @@ impl LogState {
             }
         }
 
-        let read =
-            |kind: SegmentFile| volume.read(&kind.path(partition, base)).map(Option::unwrap_or_default);
-        // Without an intact index no marker is restored, which `Patch::may_lose_marker` reports.
-        let aborted = decode_index(&read(SegmentFile::TxnIndex)?, base, i64::MAX).unwrap_or_default();
-        let producers = snapshot::decode(&read(SegmentFile::Snapshot)?).unwrap_or_default();
+        let file = volume.read(&SegmentFile::Snapshot.path(partition, base))?.unwrap_or_default();
+        let producers = snapshot::decode(&file).unwrap_or_default();
         Ok(Self { epochs, aborted, producers, last_epoch: 0, last_timestamp: 0 })
     }
 
