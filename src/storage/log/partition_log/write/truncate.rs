@@ -341,7 +341,8 @@ impl Log {
         let Some(target) = segments.get(at).cloned() else { return Ok(None) };
         let (own_end, end_position) = target.tail();
         let end_offset = segments.get(at + 1).map_or(own_end, |next| next.base_offset());
-        if let Some(hole) = target.hole_ahead_of(end).filter(|hole| hole.offsets.start <= end) {
+        // A hole that ends at the cut goes too: it would pass for a gap of compaction.
+        if let Some(hole) = target.hole_ahead_of(end - 1).filter(|hole| hole.offsets.start <= end) {
             return Ok(Some(TruncationPoint {
                 at,
                 target,

@@ -263,6 +263,16 @@ fn files_that_are_removed_or_emptied_while_they_are_mapped_are_holes_until_they_
     assert_eq!(visible_offsets(&log), expected);
 }
 
+#[test]
+fn cut_after_an_emptied_segment_leaves_no_gap() {
+    for topic in [Topic::Trimmed, Topic::Compacted] {
+        let (mut fixture, _) = stopped_log(topic, Stop::Clean);
+        FileFault::Emptied.apply(&fixture.file(&SegmentFile::Log.name(6)));
+        let (log, _) = open(&mut fixture, topic);
+        assert_eq!(log.cut_from(at(12)).wait_blocking().unwrap(), at(6));
+    }
+}
+
 mod long {
     use super::{Topic, try_table};
 
