@@ -67,15 +67,6 @@ pub enum Decision {
     Reached(Stage),
 }
 
-/// Whether the ISR has another member whose broker is registered, so that this replica can be repaired. Without one, taking this
-/// replica offline would leave the partition without a leader.
-pub fn has_other_in_sync(PartitionRef { image, topic, partition }: PartitionRef<'_>, me: BrokerId) -> bool {
-    let state = image.partition(topic, partition);
-    state.is_some_and(|state| {
-        state.isr.iter().any(|entry| entry.id != me && image.brokers.contains_key(&entry.id))
-    })
-}
-
 /// Whether another replica leads or could lead immediately, so that a replica which can still be read may go offline for `reason`.
 pub fn is_served_by_another(
     image: &ClusterImage,

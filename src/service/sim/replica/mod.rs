@@ -273,13 +273,14 @@ impl Replica {
         self.is_offline || self.log.damaged.is_some()
     }
 
-    /// Takes the replica out of service if the scrub found damage and another one is in sync, as [`crate::broker::replicas::repair`] does.
+    /// Takes the replica out of service if the scrub found damage and another one is in sync, as a broker does once its leader has agreed.
     pub fn repair(&mut self, image: &ClusterImage, me: BrokerId, context: &mut Context<'_>) {
         let Some(from) = self.log.scrubbed else { return };
+        let mut isr = image.partition(topic_id(), self.partition).into_iter().flat_map(|state| &state.isr);
         if mutated(Mutation::S9CutInService) {
             self.log.truncate(at(from));
             self.high_watermark = self.high_watermark.min(self.log.end());
-        } else if offline::has_other_in_sync(image.at(topic_id(), self.partition), me) {
+        } else if isr.any(|entry| entry.id != me && image.brokers.contains_key(&entry.id)) {
             self.log.damaged = self.log.scrubbed.take();
             self.last_role = self.seen.0;
             self.step_down(context);

@@ -6,6 +6,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use ketcd_base::warn;
+
 use super::LogDirs;
 use crate::config::CleanerConfig;
 use crate::log::format::file_names::DAMAGE_REPORT;
@@ -99,8 +101,12 @@ impl LogDirs {
     /// The file in which the broker keeps what it reports as damaged or lost, from the first directory that has it. Waits for the disk.
     pub fn read_damage_report(&self) -> Option<Vec<u8>> {
         self.shared.log_dirs.iter().find_map(|log_dir| {
-            let file = log_dir.volume.read(DAMAGE_REPORT).ok()??;
-            checksum::strip(DAMAGE_REPORT, &file).map(<[u8]>::to_vec)
+            let file = log_dir.volume.read(DAMAGE_REPORT).transpose()?.unwrap_or_default();
+            let contents = checksum::strip(DAMAGE_REPORT, &file).map(<[u8]>::to_vec);
+ if contents.is_none() {
+ warn!(directory = %log_dir.path().display(), "{DAMAGE_REPORT} is damaged or unreadable: health may lack earlier losses");
+ }
+ contents
         })
     }
 

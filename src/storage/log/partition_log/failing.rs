@@ -184,6 +184,11 @@ impl Log {
         self.end_failure(|failure| matches!(failure.attempt, Attempt::Open));
     }
 
+    /// To be called when another file has become the active segment.
+    pub(in crate::log) fn forget_removed_file(&self) {
+        self.end_failure(|failure| matches!(failure.attempt, Attempt::Find));
+    }
+
     pub(in crate::log) fn note_not_opened(&self, error: &Unusable) {
         self.note_failure(Attempt::Open, error, |_| LogHealth::NotOpened);
     }

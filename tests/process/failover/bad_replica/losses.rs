@@ -104,6 +104,7 @@ async fn only_replica_from_an_older_snapshot_does_not_reuse_committed_offsets() 
 
     assert_eq!(brokers.put("new", Some("v")).await, lost + 1);
 
+    brokers.add(4).await;
     brokers.until_command("cluster drain 1 --replicas --wait", 0, "").await;
     brokers.until_command("cluster health", 1, &format!("t-0 from offset {RECORDS} to {lost}")).await;
     brokers.until_command(ACCEPT, 0, "1 range given up").await;

@@ -145,13 +145,19 @@ impl Worker {
     /// Writes the position of a partition to the session, unless the partition must wait.
     fn update_position(&mut self, key: PartitionId) {
         let Some(entry) = self.partitions.get_mut(&key) else { return };
-        // A partition that is offline must not report a position to the leader.
-        let online =
-            entry.followed.partition.upgrade().filter(|partition| partition.offline_state().is_none());
-        let Some(partition) = online else {
+        let Some(partition) = entry.followed.partition.upgrade() else {
             self.remove_partition(key);
             return;
         };
+        // A partition that is offline must not report a position to the leader. It stays here: if it is back before its role is applied
+        // again, nothing would add it.
+        if partition.offline_state().is_some() {
+            self.session.forget(key);
+            if matches!(entry.state, FetchState::New | FetchState::Ready) {
+                self.pause_partition(key, tokio::time::Instant::now() + self.backoff(1));
+            }
+            return;
+        }
 
         if entry.state == FetchState::New {
             let ready = partition.ready();

@@ -12,6 +12,7 @@ use crate::log::format::offset;
 use crate::log::partition_log::Log;
 use crate::log::partition_log::write::validate::plain_bytes_max;
 use crate::log::segment::Segment;
+use crate::log::segment::holes::Hole;
 use crate::log::segment::scan::next_position;
 use crate::protocol::records;
 use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
@@ -36,16 +37,28 @@ impl Log {
         end: Offset,
     ) -> MaybeFuture<Result<Option<FoundOffset>, ReadError>> {
         self.search(move |log, segments| {
+            let start = log.log_start_offset().get();
+            // The record may be in a hole at the end of a segment, unless an older one follows that.
+            let mut passed: Option<Hole> = None;
             for segment in segments.iter().filter(|segment| segment.base_offset() < end.get()) {
-                if segment.size_bytes() == 0 || log.largest_timestamp_of(segment) < timestamp {
-                    continue;
+                if segment.size_bytes() > 0 {
+                    let hole = passed.take();
+                    if log.largest_timestamp_of(segment) >= timestamp
+                        && let Some(found) = log.find_in_segment(segment, timestamp, start)?
+                    {
+                        return match hole {
+                            Some(hole)
+                                if log.find_in_segment(segment, Millis::MIN, start)? == Some(found) =>
+                            {
+                                Err(hole.error())
+                            }
+                            _ => Ok((found.offset < end).then_some(found)),
+                        };
+                    }
                 }
-                let found = log.find_in_segment(segment, timestamp, log.log_start_offset().get())?;
-                if let Some(found) = found {
-                    return Ok((found.offset < end).then_some(found));
-                }
+                passed = segment.hole_ahead_of(segment.end_offset() - 1).or(passed);
             }
-            Ok(None)
+            passed.map_or(Ok(None), |hole| Err(hole.error()))
         })
     }
 
@@ -89,6 +102,13 @@ impl Log {
                 let first = segment_of(&segments, log.log_start_offset().get());
                 let found = read(log, segments.get(first..).unwrap_or_default());
 
+                if let Err(ReadError::Damaged { segment: base, position, .. }) = &found
+                    && let Some(segment) = segments.get(segment_of(&segments, base.get()))
+                    && !segment.has_hole_at(*position)
+                {
+                    log.check(segment, 0..segment.size_bytes())?;
+                }
+
                 let has_left = |segment| found.is_err() && !log.has_segment(segment);
                 if !segments.iter().any(|segment| segment.is_replaced() || has_left(segment)) {
                     return found;
@@ -122,7 +142,7 @@ impl Log {
         let map = self.retry(|| segment.map(end_position, self.config_ref().segment_bytes))?;
         let mut position = self.retry(|| segment.position_of(&map, begin.max(from)))?;
         while position < end_position {
-            let header = self.retry(|| segment.header_at(&map, position, end_position))?;
+            let header = self.checked_header(segment, &map, position, end_position)?;
             if header.max_timestamp >= timestamp && header.last_offset() >= from {
                 let found = self.find_in_batch(segment, &map, position, &header, timestamp, from)?;
                 if let Some(found) = found.filter(|found| found.timestamp >= timestamp) {
@@ -132,6 +152,24 @@ impl Log {
             position = next_position(position, &header);
         }
         Ok(None)
+    }
+
+    /// The header at `position`, if its batch is intact: a damaged timestamp would make a search pass the batch.
+    fn checked_header(
+        &self,
+        segment: &Arc<Segment>,
+        map: &Map,
+        position: u32,
+        end_position: u32,
+    ) -> Result<BatchHeader, ReadError> {
+        let header = self.retry(|| segment.header_at(map, position, end_position))?;
+        let hole = || segment.holes().into_iter().find(|hole| hole.bytes.contains(&position));
+        if hole().is_none()
+            && let Some(unchecked) = segment.unchecked(position..next_position(position, &header))
+        {
+            self.check(segment, unchecked)?;
+        }
+        hole().map_or(Ok(header), |hole| Err(hole.error()))
     }
 
     /// The first record with the largest timestamp among those of `segment` from offset `from` to `end`. Reads the header of every batch.

@@ -38,7 +38,9 @@ pub(super) fn sealed_before(
         };
 
         let listed = rows.last_within(*base..*end).map(|row| (row.end.base_offset, row.end.position));
-        if size == 0 || listed > Some((*base, size)) {
+        let ends_early =
+            segment.listed_end().is_some_and(|listed| listed.offset < *end) && !log.may_have_gaps();
+        if size == 0 || ends_early || listed > Some((*base, size)) {
             judge_end(log, rows, &segment, *end)?;
         }
         segments.push(Arc::new(segment));

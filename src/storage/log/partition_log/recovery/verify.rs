@@ -58,6 +58,7 @@ impl Log {
             } else {
                 log.truncate(state, from, RemovalReason::Damage)?;
             }
+            log.forget_removed_file();
             Ok(log.log_end_offset())
         })
     }

@@ -233,12 +233,14 @@ impl Log {
         let excess = config.retention_bytes.map_or(0, |most| self.size_bytes().saturating_sub(most));
         let mut excess = if applies_retention(config) { excess } else { 0 };
 
+        // Lost records have no age, and other replicas may have them. They are deleted only with a later segment that has records.
+        let lacks_records = |segment: &Segment| segment.has_holes() && segment.end_offset() > start;
         let mut count = 0;
         for (at, segment) in segments.iter().enumerate() {
             let size = u64::from(segment.size_bytes());
             let is_active = at + 1 == segments.len();
-            if size == 0 && segment.has_holes() && segment.end_offset() > start {
-                continue; // lost records have no age: they are deleted with the next segment
+            if size == 0 && lacks_records(segment) {
+                continue;
             }
             // A segment that compaction emptied has no records to keep.
             let is_hollow = size == 0 && !is_active && applies_retention(config);
@@ -252,7 +254,9 @@ impl Log {
                 break;
             }
             excess = excess.saturating_sub(size);
-            count = at + 1;
+            if !lacks_records(segment) && (size > 0 || count == at) {
+                count = at + 1;
+            }
         }
 
         count
@@ -279,7 +283,7 @@ impl Log {
         self.last_written_of(segment)
     }
 
-    /// Reads the batches from the last entry of the time index on.
+    /// Reads the batches from the last entry of the time index on. If they end early, the segment then knows its holes.
     fn largest_timestamp_after_index(&self, segment: &Arc<Segment>) -> Result<Millis, ReadError> {
         let base = segment.base_offset();
         let size = segment.size_bytes();
@@ -288,7 +292,11 @@ impl Log {
         let position = self.retry(|| segment.position_of(&map, base + i64::from(last)))?;
 
         let found = scan_from(&map.first(size as usize), position, ScanOptions::known(base), |_, _| {});
-        Ok(found.map_err(|error| self.read_failed(segment, error))?.end.largest.0)
+        let end = found.map_err(|error| self.read_failed(segment, error))?.end;
+        if end.position < size || (end.offset < segment.end_offset() && !self.may_have_gaps()) {
+            self.check(segment, 0..size)?;
+        }
+        Ok(end.largest.0)
     }
 
     /// The time from which a segment ages: its largest timestamp or, if its records have no timestamps, the last write of its file

@@ -273,6 +273,61 @@ fn cut_after_an_emptied_segment_leaves_no_gap() {
     }
 }
 
+#[test]
+fn lookup_by_time_fails_at_a_hole_and_works_beside_it() {
+    // This byte is in the largest timestamp.
+    let flipped = FileFault::FlippedInHeader { batch: 1, byte: 37 };
+    for fault in [FileFault::Removed, FileFault::Emptied, FileFault::Cut, FileFault::Zeroed, flipped] {
+        let mut fixture = Fixture::in_memory();
+        let log = fixture.log(config());
+        for offset in 0..9 {
+            if offset % 3 == 0 {
+                roll(&log);
+            }
+            append_ok(&log, batch(NOW + offset, &[b"v"]));
+        }
+        fixture.close();
+        fault.apply(&fixture.file(&SegmentFile::Log.name(3)));
+
+        let (log, _) = open(&mut fixture, Topic::Trimmed);
+        let find = |offset| {
+            log.offset_for_timestamp(NOW + offset, at(9)).wait_blocking().ok().map(|it| it.unwrap().offset)
+        };
+        assert_eq!([1, 4, 7].map(find), [Some(at(1)), None, Some(at(7))], "{fault:?}");
+        assert_eq!(log.holes().len(), 1, "{fault:?}");
+    }
+}
+
+#[test]
+fn cut_log_takes_records_although_its_active_file_was_removed() {
+    let (mut fixture, _) = stopped_log(Topic::Trimmed, Stop::Clean);
+    let (log, _) = open(&mut fixture, Topic::Trimmed);
+    remove_files(&fixture, &["12.log", "18.log"]);
+    log.check_active_file().unwrap_err();
+
+    log.cut_from(at(12)).wait_blocking().unwrap();
+    assert!(!log.has_failed());
+    assert_eq!(put(&log, &[("new", Some("v"))]), 12);
+}
+
+#[test]
+fn expired_segment_does_not_take_a_missing_young_one_along() {
+    for endings in [&["01.log"][..], &["01.log", SEGMENT_LIST]] {
+        let mut fixture = Fixture::in_memory();
+        let log = fixture.log(config());
+        for timestamp in [1000, NOW, NOW] {
+            append_ok(&log, batch(timestamp, &[b"v"]));
+            roll(&log);
+        }
+        fixture.close();
+        remove_files(&fixture, endings);
+
+        let (log, _) = open(&mut fixture, Topic::Trimmed);
+        assert_eq!(log.apply_retention(NOW).wait_blocking().unwrap(), 0);
+        assert_eq!(log.holes()[0].offsets, 1..2);
+    }
+}
+
 mod long {
     use super::{Topic, try_table};
 
