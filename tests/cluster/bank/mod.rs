@@ -92,7 +92,8 @@ impl Bank {
             }
         }
         let bank = Self { history, leaders, agents, bootstraps: cluster.bootstraps(), work };
-        bank.progress("start of the transactions").await;
+        // On a busy machine, the start of Java alone can take longer than one wait.
+        bank.progress_within(FAMILIES.len() * work.producers as usize, "start of the transactions", 4).await;
         Some(bank)
     }
 
@@ -113,8 +114,12 @@ impl Bank {
 
     /// As [`Bank::progress`], for that many producers.
     pub async fn progress_of(&self, producers: usize, name: &str) {
+        self.progress_within(producers, name, 1).await;
+    }
+
+    async fn progress_within(&self, producers: usize, name: &str, timeouts: u32) {
         let before = self.history.committed();
-        let wait = Wait::until(name).times(2);
+        let wait = Wait::until(name).times(timeouts + 1);
         let of = |all: &BTreeMap<i64, (u64, u64)>, producer: i64| all.get(&producer).map_or(0, |done| done.0);
         loop {
             let now = self.history.committed();
@@ -129,7 +134,7 @@ impl Bank {
             }
             let errors = self.history.errors();
             // This ends before the wait does, to show the coordinators and to keep the history.
-            if wait.elapsed() > TIMEOUT || !errors.is_empty() {
+            if wait.elapsed() > TIMEOUT * timeouts || !errors.is_empty() {
                 let mut states = Vec::new();
                 for bootstrap in &self.bootstraps {
                     states.extend(open::at_coordinator(bootstrap, &[]).await);

@@ -20,7 +20,7 @@ use crate::metadata::image::PartitionImage;
 use crate::protocol::error::ErrorCode;
 use crate::protocol::records::{BatchBuilder, NewRecord};
 use crate::replication::leader::Rules;
-use crate::replication::{Acks, Applied, Partition};
+use crate::replication::{Acks, Applied, OfflineReason, Partition};
 use crate::types::{BrokerId, Clock, LeaderEpoch, MaybeFuture};
 
 fn fetchers_with(keys: ReplicationConfig) -> Fetchers {
@@ -69,6 +69,30 @@ async fn follower_copies_all_bytes_and_the_high_watermark() {
     .await;
     assert_eq!(*served.senders.lock(), [(ME, 101)].into(), "every fetch contains the broker epoch");
     assert_eq!(served.connections.load(Ordering::SeqCst), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replica_that_is_back_before_its_offline_state_is_applied_is_fetched_again() {
+    let config = topic_config();
+    let first = Replica::new(0, 2, &config);
+    let follower = Replica::new(ME, 2, &config);
+    let socket = Leader::new(first.partitions.clone()).serve().await;
+    let state = record(0, 4, &[0]);
+    let image = image(&[(0, &socket.address)]);
+    first.take(&image, &state);
+    first.partitions.iter().for_each(|partition| {
+        lead(partition, 4, &["v"]);
+    });
+
+    // The worker finds the partition offline before it has fetched the other one.
+    let fetchers = fetchers_with(keys());
+    follow(&fetchers, &follower, &image, &state);
+    drop(follower.partitions[0].take_offline(OfflineReason::NotWritten));
+    equal(&first, &follower, 1).await;
+
+    follower.partitions[0].rejoin();
+    follow(&fetchers, &follower, &image, &state);
+    equal(&first, &follower, 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
