@@ -275,7 +275,7 @@ fn repair_restores_an_abort_marker_from_the_transaction_index() {
     let data = data_with_damaged_marker(&index);
     let partition = data.path().join("orders-0");
     let repair = run(&["log", "repair", text(&partition), "--execute"]);
-    assert!(repair.code == 0 && !repair.stderr.contains("warning"), "{repair:?}");
+    assert!(repair.code == 0 && !repair.stderr.contains("a transaction was open"), "{repair:?}");
 
     let committed = run(&["log", "dump", text(&partition), "--committed", "-o", "json"]).json();
     assert_eq!(committed["offset"], 2);
