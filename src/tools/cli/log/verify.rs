@@ -63,11 +63,11 @@ pub async fn run(args: VerifyArgs) -> Outcome {
 /// Segments in one directory belong to one log: the order of offsets continues from file to file.
 fn verify(files: &[PathBuf], args: &VerifyArgs) -> Outcome<Vec<SegmentReport>> {
     let options = VerifyOptions { records: args.records, allow_gaps: args.allow_gaps };
+    let is_directory = read::is_directory(&args.path);
     let mut verdicts = Vec::new();
     let mut progress = Progress::start();
     for of_log in files.chunk_by(|one, other| one.parent() == other.parent()) {
-        let directory =
-            of_log.first().and_then(|file| file.parent()).filter(|_| read::is_directory(&args.path));
+        let directory = if is_directory { of_log.first().and_then(|file| file.parent()) } else { None };
         let mut holes = VecDeque::from(directory.map(|it| holes_of(it, args.allow_gaps)).unwrap_or_default());
         let mut order = Order::default();
         for file in of_log {

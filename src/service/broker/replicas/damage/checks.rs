@@ -22,7 +22,7 @@ use crate::types::{BrokerId, Offset};
 
 /// A small log is checked within this time.
 const SHORT_CHECK: Duration = Duration::from_millis(100);
-/// A check is forgotten when nobody has asked for it for this long.
+/// The broker drops the result of a check this long after the last request for it.
 const KEPT_FOR: Duration = Duration::from_secs(30);
 /// A replica leaves the ISR within this time after the leader has agreed.
 const LEAVES_WITHIN: Duration = Duration::from_secs(5);

@@ -52,7 +52,8 @@ impl Replicas {
         })
     }
 
-    /// An operator has probably freed space. Compaction keeps old records for good, and a bucket may have them.
+    /// Raises the log start offset past the oldest segments, which an operator has probably deleted to free space. It does not for a topic
+    /// that is only compacted, whose old records are still needed, or for a tiered one, whose bucket may have them.
     async fn skip_missing_files(&self, partition: &Partition, first: Offset) {
         let log = partition.log();
         let missing = Missing { from: log.log_start_offset(), to: first };

@@ -74,7 +74,7 @@ impl Log {
         }
     }
 
-    /// Whoever removes one segment has usually removed others.
+    /// Checks all sealed segments, because an operator who deletes one segment file usually deletes several.
     fn note_all_missing_files(&self, error: &io::Error) {
         let _no_swap = self.hold_file_names();
         let segments = self.segments().unwrap_or_default();

@@ -85,9 +85,11 @@ pub(super) fn holes_in(
             judge(&map, Scan::of_empty(base), end, if end.is_some() { of_sealed } else { evidence }, |_| {})?;
 
         let is_in_order = verdict.holes.iter().all(|hole| hole.kind == HoleKind::Ambiguous);
-        let border = before
-            .filter(|_| is_in_order)
-            .and_then(|(map_before, end)| judge_border(&map_before, &end, &map, base));
+        let border = if is_in_order && let Some((map_before, end)) = before {
+            judge_border(&map_before, &end, &map, base)
+        } else {
+            None
+        };
         previous = verdict.holes.is_empty().then_some((map, verdict.intact.end));
         holes.extend(border.map_or(verdict.holes, Vec::from));
     }
