@@ -16,7 +16,7 @@ const KEPT_ENTRIES: usize = 32;
 /// with three times as much in freed pieces.
 const BUFFER_ENTRIES: usize = 256;
 /// The smallest size of a page.
-const PAGE_BYTES: usize = 4096;
+pub(super) const PAGE_BYTES: usize = 4096;
 
 /// Both indexes of a segment.
 #[derive(Debug, Default)]

@@ -3,6 +3,7 @@
 use std::io;
 use std::ops::Range;
 
+use super::index::PAGE_BYTES;
 use super::scan::{next_position, read_ahead};
 use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader, LOG_OVERHEAD_BYTES, MAGIC};
 use crate::sys::Map;
@@ -13,8 +14,6 @@ const MAGIC_AT: usize = 16;
 pub(in crate::log) const STORED_LAST: Range<usize> = 9..MAGIC_AT + 1;
 /// The last bytes of a complete batch: hardly ever all zeros.
 const TAIL_BYTES: usize = 8;
-/// The smallest size of a page.
-const PAGE_BYTES: usize = 4096;
 
 /// The header at `position`, if it can be parsed. Its batch may be damaged.
 pub(in crate::log) fn header_at(map: &Map, position: u32) -> Option<BatchHeader> {

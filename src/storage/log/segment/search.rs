@@ -1,5 +1,6 @@
 //! Finds batches in a segment: by its sparse index, and from there by their headers.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -134,15 +135,46 @@ impl Segment {
         }
 
         let bytes = map.get(position as usize..end as usize).unwrap_or_default();
-        let damaged = |reason: String| {
-            let segment = offset(self.base_offset);
-            BlockingIo::Failed(ReadError::Damaged { segment, position, reason: reason.into() })
-        };
-        let header = BatchHeader::parse(bytes).map_err(|error| damaged(error.to_string()))?;
+        let header = BatchHeader::parse(bytes).map_err(|error| self.damaged(position, &error.to_string()))?;
         if next_position(position, &header) > end_position {
-            return Err(damaged("the batch is longer than the segment".to_owned()));
+            return Err(self.damaged(position, "the batch is longer than the segment"));
         }
         Ok(header)
+    }
+
+    /// Checks that the batches in `chunk`, which begins at `position`, have the `offsets` for which they were read. A client can verify
+    /// everything else, but no checksum covers a base offset, and another program may have changed the file since the last check.
+    pub fn check_offsets(
+        &self,
+        mut chunk: &[u8],
+        position: u32,
+        offsets: Range<i64>,
+        may_have_gaps: impl Fn() -> bool,
+    ) -> Result<(), BlockingIo> {
+        let wrong = || self.damaged(position, "the offset of a batch has changed");
+        let mut least = self.base_offset;
+        let mut next = offsets.start.max(least);
+
+        while !chunk.is_empty() {
+            let header = BatchHeader::parse(chunk).map_err(|_| wrong())?;
+            let begins_right = least <= header.base_offset && (header.base_offset <= next || may_have_gaps());
+            if !begins_right || !(next..offsets.end).contains(&header.last_offset()) {
+                return Err(wrong());
+            }
+
+            next = header.next_offset();
+            least = next;
+            chunk = chunk.get(header.size_bytes()..).ok_or_else(wrong)?;
+        }
+        Ok(())
+    }
+
+    fn damaged(&self, position: u32, reason: &str) -> BlockingIo {
+        BlockingIo::Failed(ReadError::Damaged {
+            segment: offset(self.base_offset),
+            position,
+            reason: reason.into(),
+        })
     }
 
     /// The whole batch at `position` and its header. May block on the disk.

@@ -300,6 +300,10 @@ impl Log {
                 && self.may_send_from_file(segment, position..cut, next_offset)
             {
                 read.files.add(&chunk, MappedFile { file, map: Map::clone(&map) });
+            } else {
+                // These pages are read anyway, whereas `sendfile` maps none.
+                let until = next_offset.unwrap_or(end_offset).min(end_offset);
+                segment.check_offsets(&chunk, position, from..until, || self.may_have_gaps())?;
             }
             read.size_bytes += chunk.len();
             read.chunks.push(chunk);

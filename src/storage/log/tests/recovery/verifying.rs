@@ -1,4 +1,5 @@
 use std::fs;
+use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -67,6 +68,30 @@ fn read_from(log: &Arc<Log>, from: i64) -> (i64, Option<ReadError>) {
 
 fn is_damage(error: Option<ReadError>) -> bool {
     matches!(error, Some(ReadError::Damaged { .. }))
+}
+
+#[test]
+fn base_offset_that_changes_after_its_check_is_never_served() {
+    for (damaged, byte, bit) in [(2, 6, 1), (2, 7, 1), (2, 7, 2), (3, 6, 1), (3, 7, 1), (8, 7, 1)] {
+        let mut fixture = Fixture::in_memory();
+        leave_log(&mut fixture, true);
+        fixture.open();
+        let log = fixture.log(small_segments());
+        assert_eq!(read_from(&log, 0).0, RECORDS);
+
+        let path = segment(&fixture, damaged / 2 * 2);
+        let position = byte + usize::from(damaged % 2 == 1) * batch(NOW, &[&value(0)]).len();
+        let flipped = fs::read(&path).unwrap()[position] ^ bit;
+        fs::File::options()
+            .write(true)
+            .open(path)
+            .unwrap()
+            .write_all_at(&[flipped], position as u64)
+            .unwrap();
+
+        let (next, error) = read_from(&log, 0);
+        assert!(next == damaged && is_damage(error), "batch {damaged}, byte {byte}: stopped at {next}");
+    }
 }
 
 #[test]
