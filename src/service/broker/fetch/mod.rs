@@ -4,6 +4,7 @@
 pub(super) mod cold;
 mod fetched;
 mod leader_throttle;
+pub(super) mod look_up;
 mod pace;
 pub(super) mod read;
 pub mod session;

@@ -14,18 +14,16 @@ use tokio::time::Instant;
 
 use super::cold::{DiskWait, FetchRotation, rotated_places};
 use super::fetched::{Content, FetchError, Fetched, PartitionData, Records};
+use super::look_up::{may_read, topic_in, why_missing};
 use super::session::FetchPartition;
 use super::{FetchParams, Fetches};
-use crate::broker::auth::permissions::Permissions;
-use crate::broker::context::BrokerContext;
 use crate::broker::context::partitions::{Topic, TopicTable};
 use crate::log::{AbortedTransaction, FollowerFetch, Read, ReadOptions};
 use crate::protocol::error::ErrorCode;
-use crate::replication::fetch_waiter::{FetchWaiter, PartitionKey, TopicKey};
+use crate::replication::fetch_waiter::{FetchWaiter, PartitionKey};
 use crate::replication::follower::{self, FetchPosition};
 use crate::replication::replica_selector::{self, FollowerResponse};
 use crate::replication::{Partition, PartitionError, Role, Source};
-use crate::security::authorizer::Operation;
 use crate::types::Offset;
 use crate::types::memory::MemoryPool;
 use crate::types::mutation::{Mutation, mutated};
@@ -450,36 +448,6 @@ fn out_of_range(partition: &Partition) -> FetchError {
         bounds: Some((log.log_start_offset(), log.log_end_offset())),
         ..ErrorCode::OffsetOutOfRange.into()
     }
-}
-
-fn may_read(permissions: &Permissions, topic: &TopicKey) -> bool {
-    match topic {
-        TopicKey::Name(name) => permissions.topic(Operation::Read, name),
-        TopicKey::Id(id) => permissions.topic_by_id(Operation::Read, *id),
-    }
-}
-
-fn topic_in<'t>(topics: &'t TopicTable, key: &TopicKey) -> Option<&'t Arc<Topic>> {
-    match key {
-        TopicKey::Name(name) => topics.by_name(name),
-        TopicKey::Id(id) => topics.by_id(*id),
-    }
-}
-
-pub(in crate::broker) fn find(cx: &BrokerContext, key: &PartitionKey) -> Result<Arc<Partition>, FetchError> {
-    let topics = cx.partitions.table();
-    let partition = topic_in(&topics, &key.topic).and_then(|topic| topic.partition(key.index));
-    partition.cloned().ok_or_else(|| why_missing(cx, key))
-}
-
-/// The error for a partition that this broker does not hold.
-fn why_missing(cx: &BrokerContext, PartitionKey { topic, index }: &PartitionKey) -> FetchError {
-    let not_leader = match topic {
-        TopicKey::Name(name) => cx.not_leader_error(name, *index),
-        TopicKey::Id(id) if cx.image().topic_by_id(*id).is_none() => return ErrorCode::UnknownTopicId.into(),
-        TopicKey::Id(id) => cx.not_leader_error_by_id(*id, *index),
-    };
-    not_leader.map_or_else(|| ErrorCode::UnknownTopicOrPartition.into(), FetchError::from)
 }
 
 /// Reads records of either tier and, for `read_committed`, the aborted transactions among them.

@@ -150,9 +150,8 @@ fn coordinators_in(image: &ClusterImage) -> Vec<Option<BrokerId>> {
 }
 
 async fn until_groups_are_led(cx: &BrokerContext) {
-    while coordinators_in(&cx.image()).contains(&None) {
-        tokio::time::sleep(RETRY_AFTER).await;
-    }
+    // The sender lives as long as the broker.
+    let _ = cx.metadata.images().wait_for(|image| !coordinators_in(image).contains(&None)).await;
 
     // Until then, another broker responds that it has no groups.
     if coordinators_in(&cx.image()).iter().any(|leader| *leader != Some(cx.id())) {

@@ -17,7 +17,7 @@ use super::loaded::{LeaderPartition, PendingWrites};
 use super::request::ShareRequest;
 use super::slot::{CHECK_INTERVAL, Slot};
 use crate::broker::context::partitions::PartitionId;
-use crate::broker::fetch::read::find;
+use crate::broker::fetch::look_up::find;
 use crate::coordinator::group::command::Name;
 use crate::coordinator::share::ShareKey;
 use crate::coordinator::share::partition::{LockOwner, SharePartition};

@@ -17,7 +17,7 @@ use super::sessions::CachedPartition;
 use super::state::{StateRequest, checked};
 use crate::broker::errors::ApiError;
 use crate::broker::fetch::FetchError;
-use crate::broker::fetch::read::find;
+use crate::broker::fetch::look_up::find;
 use crate::config::OffsetReset;
 use crate::coordinator::share::ShareKey;
 use crate::coordinator::share::progress::Progress;

@@ -94,8 +94,8 @@ pub(super) fn known_holes(log: &Log) -> ReplicaHoles {
 impl Replicas {
     /// The value of [`HOLES`]. Begins the check, and does not wait for it.
     pub fn report_holes(&self, question: &HolesQuestion) -> Option<ReplicaHoles> {
-        let topic = self.cx.partitions.topic_by_id(question.topic_id)?;
-        let log = topic.partition(question.partition)?.log();
+        let partition = self.held((question.topic_id, question.partition))?;
+        let log = partition.log();
 
         // ORDER: the holes are read after the end of the check.
         let is_checked = !known_holes(log).has_hole_in(&question.offsets) && self.check_for(log, question);

@@ -97,7 +97,7 @@ impl Replicas {
         ranges
     }
 
-    fn held(&self, (topic, index): PartitionId) -> Option<Arc<Partition>> {
+    pub(super) fn held(&self, (topic, index): PartitionId) -> Option<Arc<Partition>> {
         self.cx.partitions.topic_by_id(topic)?.partition(index).cloned()
     }
 
