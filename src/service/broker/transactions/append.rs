@@ -83,7 +83,7 @@ impl Transactions {
 
     /// The options for an append, with the coordinator's confirmation if one is needed.
     async fn verify_with_coordinator(
-        &self,
+        self: &Arc<Self>,
         partition: &Partition,
         from: &TransactionalProducer,
         options: AppendOptions,

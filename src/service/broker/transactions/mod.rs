@@ -10,6 +10,7 @@ pub mod markers;
 
 use std::sync::Arc;
 
+use self::confirm::CheckQueues;
 use super::context::BrokerContext;
 use super::coordinators::Coordinators;
 use super::peers::Peers;
@@ -19,10 +20,11 @@ pub struct Transactions {
     cx: Arc<BrokerContext>,
     peers: Arc<Peers>,
     coordinators: Arc<Coordinators>,
+    checks: CheckQueues,
 }
 
 impl Transactions {
     pub fn new(cx: Arc<BrokerContext>, peers: Arc<Peers>, coordinators: Arc<Coordinators>) -> Arc<Self> {
-        Arc::new(Self { cx, peers, coordinators })
+        Arc::new(Self { cx, peers, coordinators, checks: CheckQueues::default() })
     }
 }
