@@ -28,7 +28,11 @@ pub fn build(
     settings: &Settings,
     problems: &mut Vec<Problem>,
 ) -> BrokerConfig {
-    let keys = BrokerConfig::new(&|name| settings.value(name));
+    let mut keys = BrokerConfig::new(&|name| settings.value(name));
+    if !settings.is_set_by_user("num.replica.fetchers") {
+        keys.replication.fetchers = default_fetchers(keys.data_threads);
+    }
+
     let listeners::Listeners { bound, advertised, inter_broker } =
         listeners::build(settings, &machine::host_name(env, read), problems);
     let between_brokers = inter_broker
@@ -72,6 +76,14 @@ pub fn build(
     check_etcd(&config, settings, problems);
     check_outside_listeners(&config, pod, settings, problems);
     config
+}
+
+/// Fetching takes about a third of a broker's CPU time. The limit keeps a large cluster from having hundreds of connections per broker.
+fn default_fetchers(data_threads: Option<usize>) -> usize {
+    const MOST: usize = 8;
+
+    let cores = || std::thread::available_parallelism().map_or(1, usize::from);
+    (data_threads.unwrap_or_else(cores) / 2).clamp(1, MOST)
 }
 
 /// `replica.fetch.response.max.bytes` within the memory limit. A larger batch is still fetched, as the only one of its response.

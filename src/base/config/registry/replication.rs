@@ -11,7 +11,8 @@ keys! {
     #[derive(Debug, Clone, PartialEq, Eq)]
     pub struct ReplicationConfig {
         ["Replication"]
-        /// Number of connections to each leader from which this broker replicates.
+        /// Number of threads that replicate, and of their connections to each leader. Replicas that are far behind have as many again.
+/// If it is not set: half of data.threads, from 1 to 8.
         fetchers: usize = "num.replica.fetchers = 1 (int >=1 high)";
         /// A follower that has not caught up with the leader for this long leaves the ISR.
         lag_max: Duration = "replica.lag.time.max.ms = 30000 (long high)";
@@ -22,7 +23,7 @@ keys! {
         fetch_min_bytes: i32 = "replica.fetch.min.bytes = 1 (int high)";
         /// Maximum bytes per partition in a follower's fetch response.
         fetch_max_bytes: i32 = "replica.fetch.max.bytes = 1048576 (int >=0)";
-        /// Maximum size of a follower's fetch response. All fetchers of one leader get at most 1/32 of the memory limit.
+        /// Maximum size of a follower's fetch response. It is lowered to 1/32 of the memory limit, divided by num.replica.fetchers.
         fetch_response_max_bytes: i32 = "replica.fetch.response.max.bytes = 10485760 (int >=0)";
         /// Maximum time that the leader waits for data before it responds to a follower's fetch.
         fetch_wait_max_ms: i32 = "replica.fetch.wait.max.ms = 500 (int high)";
@@ -76,7 +77,7 @@ keys! {
         replace_after: Option<Duration> = "replica.replacement.delay.ms = 900000 \
             (long >=-1 cluster-wide ketcd see=replica.replacement.disk.percent,max.moving.partitions)",
             |ms| ms.unless(|ms| ms < 0);
-        /// A broker receives the replicas of a replaced broker only while its disk usage stays below this percentage.
+        /// A replacement, drain or rebalance gives replicas to a broker only while its disk usage stays below this percentage.
         disk_percent_max: usize = "replica.replacement.disk.percent = 90 (int 0..100 cluster-wide ketcd see=replica.replacement.delay.ms)";
     }
 }

@@ -1,6 +1,6 @@
 //! Fetchers copy the logs of leaders to the replicas of this broker (Kafka's `ReplicaFetcherManager`).
 //!
-//! There is one [`worker`] for each leader and each of `num.replica.fetchers` parts of its partitions. Workers run on separate threads.
+//! The partitions of each leader are divided into `num.replica.fetchers` shards, and a shard has a [`worker`] of each [`WorkerKind`].
 //! Each has one connection, one fetch session ([`session`]) and one long poll that a change interrupts. [`response`] applies a response to a
 //! partition, and the [`Partition`] decides what is allowed in a leader epoch.
 //!
@@ -8,6 +8,8 @@
 //! ([`Fetchers::set_brokers`]). A partition whose role has ended refuses everything that belongs to an earlier epoch.
 
 mod failures;
+mod inbox;
+mod progress;
 mod response;
 mod session;
 #[cfg(test)]
@@ -21,10 +23,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
-use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use self::failures::{Failures, LastingFailure};
+use self::failures::LastingFailure;
+use self::inbox::Inbox;
+use self::progress::{Progress, WorkerKind};
 use self::worker::Worker;
 use super::context::links::Links;
 use super::context::partitions::PartitionId;
@@ -36,8 +39,8 @@ use crate::security::client::ClientSecurity;
 use crate::types::throttle::SharedThrottle;
 use crate::types::{BrokerId, LeaderEpoch, task};
 
-/// Most threads that the fetchers share. One thread can append the records of several leaders at the speed of a network.
-const THREADS_MAX: usize = 4;
+/// Most threads that the workers of one kind share.
+const THREADS_MAX: usize = 32;
 
 /// All fetchers of this broker.
 pub struct Fetchers {
@@ -64,17 +67,17 @@ struct FetcherContext {
 #[derive(Default)]
 struct Following {
     /// Started when the first partition is followed.
-    runtime: Option<Runtime>,
+    runtimes: BTreeMap<WorkerKind, Runtime>,
     /// The partitions that are followed.
     followed: HashMap<PartitionId, Followed>,
-    workers: HashMap<WorkerId, Arc<Inbox>>,
+    workers: HashMap<ShardId, Arc<Inbox>>,
     addresses: BTreeMap<BrokerId, Arc<str>>,
     stopped: bool,
 }
 
-/// Names a worker: a leader, and one of the `num.replica.fetchers` parts of its partitions.
+/// A leader, and one of the `num.replica.fetchers` parts of its partitions.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-struct WorkerId {
+struct ShardId {
     leader: BrokerId,
     shard: usize,
 }
@@ -89,6 +92,8 @@ struct Followed {
     in_sync: bool,
     /// It is copied at `follower.replication.throttled.rate`: it is not in sync, and a reassignment adds it or its topic lists it.
     is_throttled: bool,
+    /// The workers keep this up to date, so comparisons leave it out.
+    progress: Progress,
 }
 
 impl Followed {
@@ -105,22 +110,6 @@ impl PartialEq for Followed {
             && self.in_sync == other.in_sync
             && self.is_throttled == other.is_throttled
     }
-}
-
-/// Changes for a worker, and its failures.
-#[derive(Default)]
-struct Inbox {
-    failures: Mutex<Failures>,
-    changes: Mutex<Changes>,
-    changed: Notify,
-}
-
-#[derive(Default)]
-struct Changes {
-    /// Partitions to follow; `None`: stop following. At most the partitions of this broker.
-    partitions: BTreeMap<PartitionId, Option<Followed>>,
-    /// Address of the leader; `None` while it is not registered.
-    address: Option<Arc<str>>,
 }
 
 impl Fetchers {
@@ -158,10 +147,10 @@ impl Fetchers {
         if state.addresses == addresses {
             return;
         }
-        for (worker, inbox) in &state.workers {
+        for (shard, inbox) in &state.workers {
             // A broker that is offline may return before its new address is known: keep the old one until then.
-            if let Some(address) = addresses.get(&worker.leader) {
-                inbox.update(|changes| changes.address = Some(Arc::clone(address)));
+            if let Some(address) = addresses.get(&shard.leader) {
+                inbox.set_address(Some(Arc::clone(address)));
             }
         }
         state.addresses = addresses;
@@ -186,6 +175,7 @@ impl Fetchers {
             epoch,
             in_sync: !record.recovering && is_in_isr,
             is_throttled: !is_in_isr && (record.adding.contains(&me) || is_listed()),
+            progress: if record.adding.contains(&me) { Progress::Behind } else { Progress::Unknown },
         });
         self.set_followed(key, followed);
     }
@@ -209,28 +199,33 @@ impl Fetchers {
         let shard = shard_of(key, self.shared.config.fetchers);
         if let Some(old) = old
             && new.as_ref().is_none_or(|new| new.leader != old.leader)
-            && let Some(inbox) = state.workers.get(&WorkerId { leader: old.leader, shard })
+            && let Some(inbox) = state.workers.get(&ShardId { leader: old.leader, shard })
         {
             inbox.set_partition(key, None);
         }
         if let Some(new) = new {
-            let inbox = self.ensure_worker(&mut state, WorkerId { leader: new.leader, shard });
+            let inbox = self.ensure_workers(&mut state, ShardId { leader: new.leader, shard });
             inbox.set_partition(key, Some(new));
         }
     }
 
-    /// Returns the inbox of a worker, and starts the worker if it does not run yet.
-    fn ensure_worker(&self, state: &mut Following, id: WorkerId) -> Arc<Inbox> {
+    /// Returns the inbox of a shard, and starts its workers if they do not run yet.
+    fn ensure_workers(&self, state: &mut Following, id: ShardId) -> Arc<Inbox> {
         if let Some(inbox) = state.workers.get(&id) {
             return Arc::clone(inbox);
         }
 
         let inbox = Arc::new(Inbox::default());
-        inbox.update(|changes| changes.address = state.addresses.get(&id.leader).cloned());
+        inbox.set_address(state.addresses.get(&id.leader).cloned());
 
-        let runtime = state.runtime.get_or_insert_with(|| start_runtime(self.shared.config.fetchers));
-        let worker = Worker::new(id.leader, Arc::clone(&self.shared), Arc::clone(&inbox));
-        task::spawn_on(runtime.handle(), worker.run());
+        for kind in WorkerKind::ALL {
+            let runtime = state
+                .runtimes
+                .entry(kind)
+                .or_insert_with(|| start_runtime(kind, self.shared.config.fetchers));
+            let worker = Worker::new(id.leader, kind, Arc::clone(&self.shared), Arc::clone(&inbox));
+            task::spawn_on(runtime.handle(), worker.run());
+        }
         state.workers.insert(id, Arc::clone(&inbox));
         inbox
     }
@@ -238,43 +233,39 @@ impl Fetchers {
     /// Makes all workers look at the links to their leaders.
     pub fn wake(&self) {
         for inbox in self.state.lock().workers.values() {
-            inbox.changed.notify_one();
+            inbox.wake();
         }
     }
 
     /// The failures that have lasted for at least `time`.
     pub fn failures(&self, time: Duration) -> Vec<LastingFailure> {
-        self.state.lock().workers.values().flat_map(|inbox| inbox.failures.lock().lasting(time)).collect()
+        self.state.lock().workers.values().flat_map(|inbox| inbox.lasting_failures(time)).collect()
     }
 
     /// Continues all fetches on new threads, because the present ones may be blocked on a disk that hangs. A blocked worker ends when it
     /// continues; the partitions refuse what is outdated by then.
     pub fn restart(&self) {
         let mut state = self.state.lock();
-        if let Some(runtime) = state.runtime.take() {
-            runtime.shutdown_background();
-        }
+        std::mem::take(&mut state.runtimes).into_values().for_each(Runtime::shutdown_background);
         state.workers.clear();
 
         for (key, followed) in state.followed.clone() {
             let shard = shard_of(key, self.shared.config.fetchers);
-            let inbox = self.ensure_worker(&mut state, WorkerId { leader: followed.leader, shard });
+            let inbox = self.ensure_workers(&mut state, ShardId { leader: followed.leader, shard });
             inbox.set_partition(key, Some(followed));
         }
     }
 
     /// Stops all fetchers permanently. Appends in progress are completed or refused.
     pub fn stop(&self) {
-        let runtime = {
+        let runtimes = {
             let mut state = self.state.lock();
             state.stopped = true;
             state.workers.clear();
             state.followed.clear();
-            state.runtime.take()
+            std::mem::take(&mut state.runtimes)
         };
-        if let Some(runtime) = runtime {
-            runtime.shutdown_background();
-        }
+        runtimes.into_values().for_each(Runtime::shutdown_background);
     }
 }
 
@@ -284,42 +275,25 @@ impl Drop for Fetchers {
     }
 }
 
-impl Inbox {
-    fn update(&self, change: impl FnOnce(&mut Changes)) {
-        change(&mut self.changes.lock());
-        self.changed.notify_one();
-    }
-
-    /// `None`: the worker stops following the partition.
-    fn set_partition(&self, key: PartitionId, followed: Option<Followed>) {
-        self.update(|changes| {
-            changes.partitions.insert(key, followed);
-        });
-    }
-
-    fn take_partitions(&self) -> BTreeMap<PartitionId, Option<Followed>> {
-        std::mem::take(&mut self.changes.lock().partitions)
-    }
-
-    fn address(&self) -> Option<Arc<str>> {
-        self.changes.lock().address.clone()
-    }
-}
-
-fn start_runtime(fetchers: usize) -> Runtime {
+/// Copies have their own threads, because the append of a large response takes milliseconds.
+fn start_runtime(kind: WorkerKind, fetchers: usize) -> Runtime {
+    let name = match kind {
+        WorkerKind::Live => "ketcd-fetcher",
+        WorkerKind::Copy => "ketcd-copy",
+    };
     Builder::new_multi_thread()
         .worker_threads(fetchers.clamp(1, THREADS_MAX))
-        .thread_name("ketcd-fetcher")
+        .thread_name(name)
         .enable_all()
         .build()
         .expect("threads can be started")
 }
 
-/// Returns the fetcher that handles a partition of a leader: always the same one.
-fn shard_of(key: PartitionId, fetchers: usize) -> usize {
-    let (topic, partition) = key;
+/// Returns the shard of a partition: always the same one. A leader has every n-th partition of a topic, so a remainder would leave shards
+/// empty. Fibonacci hashing spreads them for any n.
+fn shard_of((topic, partition): PartitionId, fetchers: usize) -> usize {
     let (high, low) = topic.uuid().as_u64_pair();
-    let hash = (high ^ low).wrapping_mul(31).wrapping_add(u64::from(partition.unsigned_abs()));
-    let shards = u64::try_from(fetchers).unwrap_or(1).max(1);
-    usize::try_from(hash % shards).unwrap_or(0)
+    let hash =
+        (high ^ low).wrapping_add(u64::from(partition.unsigned_abs())).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    usize::try_from((u128::from(hash) * fetchers as u128) >> u64::BITS).unwrap_or(0)
 }

@@ -555,7 +555,7 @@ async fn stopped_fetchers_send_no_requests() {
     follow(&fetchers, &follower, &image, &record(0, 1, &[0]));
     lead(&first.partitions[0], 1, &["b"]);
     assert_eq!(follower.partitions[0].log().log_end_offset(), at(1));
-    assert!(fetchers.state.lock().runtime.is_none());
+    assert!(fetchers.state.lock().runtimes.is_empty());
 }
 
 #[test]

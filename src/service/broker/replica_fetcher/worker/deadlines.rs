@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{Ended, Worker};
+use crate::broker::replica_fetcher::progress::WorkerKind;
 use crate::client::replica_fetch::ReplicaConnection;
 use crate::replication::links::LinkState;
 
@@ -19,13 +20,14 @@ pub(super) struct PendingFetch {
     quiet_limit: Duration,
     /// What a full link adds to that.
     extra_time: Duration,
-    /// When the whole response must be there (`replica.socket.timeout.ms`).
-    times_out_at: Instant,
+    /// When the whole response must be there (`replica.socket.timeout.ms`). A copy goes on for as long as bytes arrive.
+    times_out_at: Option<Instant>,
 }
 
 impl PendingFetch {
     pub fn next_deadline(&self) -> Instant {
-        self.times_out_at.min(self.quiet_since + self.quiet_limit + self.extra_time)
+        let quiet_until = self.quiet_since + self.quiet_limit + self.extra_time;
+        self.times_out_at.map_or(quiet_until, |at| at.min(quiet_until))
     }
 }
 
@@ -34,11 +36,13 @@ impl Worker {
     pub(super) fn pending_fetch(&self, wait: Duration) -> PendingFetch {
         let now = tokio::time::Instant::now();
         let limit = self.shared.links.response_limit;
+        let timeout = self.shared.config.socket_timeout + wait;
+        let is_live = self.kind == WorkerKind::Live;
         PendingFetch {
             quiet_since: now,
-            quiet_limit: limit.max(wait + limit / 2),
+            quiet_limit: if is_live { limit.max(wait + limit / 2) } else { timeout },
             extra_time: Duration::ZERO,
-            times_out_at: now + self.shared.config.socket_timeout + wait,
+            times_out_at: is_live.then_some(now + timeout),
         }
     }
 
@@ -67,7 +71,7 @@ impl Worker {
 
         // When the link is back, a new connection works long before TCP repeats its packets on this one.
         let is_broken = self.shared.links.has_early_reactions() && link.own_state() == LinkState::Broken;
-        if now >= fetch.times_out_at || (is_broken && quiet_for >= MOMENT) {
+        if fetch.times_out_at.is_some_and(|at| now >= at) || (is_broken && quiet_for >= MOMENT) {
             return Err(Ended::Silent);
         }
         Ok(())
@@ -75,6 +79,9 @@ impl Worker {
 
     /// Marks the link to the leader as broken until a response arrives. Small probes pass where records do not, as with a wrong MTU.
     pub(super) fn note_stall(&mut self) {
-        self.stall = Some(self.shared.links.fetch_stalled(self.leader));
+        // A copy may only wait for the leader's disk.
+        if self.kind == WorkerKind::Live {
+            self.stall = Some(self.shared.links.fetch_stalled(self.leader));
+        }
     }
 }

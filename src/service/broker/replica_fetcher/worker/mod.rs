@@ -24,8 +24,10 @@ use tokio::time::Instant;
 use self::deadlines::PendingFetch;
 use self::partitions::FollowedPartition;
 use self::pending_io::Job;
+use super::FetcherContext;
+use super::inbox::Inbox;
+use super::progress::WorkerKind;
 use super::session::Session;
-use super::{FetcherContext, Inbox};
 use crate::broker::context::links::StalledFetch;
 use crate::broker::context::partitions::PartitionId;
 use crate::client::ClientError;
@@ -58,6 +60,7 @@ enum Ended {
 /// A fetcher of one leader.
 pub(super) struct Worker {
     leader: BrokerId,
+    kind: WorkerKind,
     shared: Arc<FetcherContext>,
     inbox: Arc<Inbox>,
     client_id: String,
@@ -74,10 +77,11 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    pub fn new(leader: BrokerId, shared: Arc<FetcherContext>, inbox: Arc<Inbox>) -> Self {
+    pub fn new(leader: BrokerId, kind: WorkerKind, shared: Arc<FetcherContext>, inbox: Arc<Inbox>) -> Self {
         let client_id = format!("broker-{}-fetcher", shared.me);
         Self {
             leader,
+            kind,
             shared,
             inbox,
             client_id,
@@ -100,7 +104,7 @@ impl Worker {
             let Some(address) = address else {
                 failures = 0;
                 self.forget_failed_connection();
-                self.inbox.changed.notified().await;
+                self.inbox.changed(self.kind).await;
                 continue;
             };
 
@@ -151,7 +155,7 @@ impl Worker {
             Ended::Silent => format!("{address}: no response"),
         };
         let cause = format!("the connection to broker {} fails ({cause})", self.leader);
-        let failing_for = self.inbox.failures.lock().connection_failed(self.partitions.len(), cause);
+        let failing_for = self.inbox.failures(self.kind).connection_failed(self.partitions.len(), cause);
 
         // A TLS handshake needs large packets too. Probes find the other failures of new connections themselves.
         let is_timeout = matches!(
@@ -164,7 +168,7 @@ impl Worker {
     }
 
     fn forget_failed_connection(&mut self) {
-        self.inbox.failures.lock().forget_connection();
+        self.inbox.failures(self.kind).forget_connection();
         self.stall = None;
     }
 
@@ -181,7 +185,7 @@ impl Worker {
         loop {
             tokio::select! {
                 biased;
-                () = self.inbox.changed.notified() => {
+                () = self.inbox.changed(self.kind) => {
                     if self.apply_changes() || self.is_connection_obsolete(address) {
                         return;
                     }
@@ -209,7 +213,7 @@ impl Worker {
             tokio::select! {
                 biased;
                 connected = &mut connecting => return Some(connected),
-                () = self.inbox.changed.notified() => {
+                () = self.inbox.changed(self.kind) => {
                     self.apply_changes();
                     if self.is_connection_obsolete(address) {
                         return None;
@@ -285,7 +289,7 @@ impl Worker {
                 Some(job) = self.jobs.next(), if !self.jobs.is_empty() => {
                     self.apply_result(job.key, &job.followed, job.result);
                 }
-                () = self.inbox.changed.notified() => {}
+                () = self.inbox.changed(self.kind) => {}
                 () = tokio::time::sleep_until(wake_at) => {}
             }
 

@@ -15,7 +15,7 @@ use crate::broker::replica_fetcher::response::{self, FetchFailure, FollowerState
 use crate::log::Unusable;
 use crate::protocol::messages::fetch_request::FetchPartition;
 use crate::protocol::messages::fetch_response::{FetchResponse, FetchedPartition};
-use crate::types::{LeaderEpoch, MaybeFuture, TopicId};
+use crate::types::{LeaderEpoch, MaybeFuture, Offset, TopicId};
 
 /// Longest pause of a throttled partition: the rate may change meanwhile.
 const THROTTLED_MAX: Duration = Duration::from_secs(1);
@@ -26,6 +26,8 @@ pub(super) struct FollowedPartition {
     pub state: FetchState,
     /// Failures since the last success.
     pub failures: u32,
+    /// The leader's high watermark in a response that is being applied.
+    pub high_watermark: Option<Offset>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,11 +47,12 @@ impl Worker {
     /// Applies changes of the followed partitions. Returns whether any of them starts a new epoch.
     pub(super) fn apply_changes(&mut self) -> bool {
         let mut has_new_epoch = false;
-        for (key, followed) in self.inbox.take_partitions() {
+        for (key, followed) in self.inbox.take_partitions(self.kind) {
             match followed {
                 Some(followed) => {
                     let state = self.put_partition(key, followed);
                     has_new_epoch |= state == FetchState::New;
+                    self.pass_on_if_due(key);
                 }
                 None => self.remove_partition(key),
             }
@@ -58,7 +61,7 @@ impl Worker {
     }
 
     /// Adds a partition, or replaces its role. Returns the state in which it continues.
-    fn put_partition(&mut self, key: PartitionId, followed: Followed) -> FetchState {
+    fn put_partition(&mut self, key: PartitionId, mut followed: Followed) -> FetchState {
         self.cancel_pause(key);
 
         let old = self.partitions.get(&key);
@@ -68,13 +71,14 @@ impl Worker {
         } else if let Some(old) = old
             && old.followed.has_same_role(&followed)
         {
+            followed.progress = old.followed.progress;
             // The epoch is unchanged: pending disk accesses still belong to it.
             match old.state {
                 FetchState::Pausing(_) => FetchState::New,
                 state => state,
             }
         } else {
-            self.inbox.failures.lock().forget_partition(key);
+            self.inbox.failures(self.kind).forget_partition(key);
             FetchState::New
         };
 
@@ -84,15 +88,41 @@ impl Worker {
             _ => 0,
         };
 
-        self.partitions.insert(key, FollowedPartition { followed, state, failures });
+        self.partitions.insert(key, FollowedPartition { followed, state, failures, high_watermark: None });
         self.moved.insert(key);
         state
+    }
+
+    /// To be called when a response is applied.
+    pub(super) fn note_progress(&mut self, key: PartitionId) {
+        let Some(FollowedPartition { followed, high_watermark, .. }) = self.partitions.get_mut(&key) else {
+            return;
+        };
+        if let Some(high_watermark) = high_watermark.take()
+            && !followed.in_sync
+            && let Some(partition) = followed.partition.upgrade()
+        {
+            let has_reached = partition.log().log_end_offset() >= high_watermark;
+            followed.progress = followed.progress.after_response(has_reached, self.shared.started.elapsed());
+        }
+        self.pass_on_if_due(key);
+    }
+
+    /// A partition changes its worker only without a pending disk access. It leaves the session, so a late response is dropped.
+    fn pass_on_if_due(&mut self, key: PartitionId) {
+        if let Some(FollowedPartition { followed, state: FetchState::New | FetchState::Ready, .. }) =
+            self.partitions.get(&key)
+            && followed.progress.worker(followed.in_sync) != self.kind
+        {
+            self.inbox.pass_on(self.kind, key, followed.clone());
+            self.remove_partition(key);
+        }
     }
 
     pub(super) fn remove_partition(&mut self, key: PartitionId) {
         self.cancel_pause(key);
         self.partitions.remove(&key);
-        self.inbox.failures.lock().forget_partition(key);
+        self.inbox.failures(self.kind).forget_partition(key);
         self.session.forget(key);
     }
 
@@ -221,7 +251,7 @@ impl Worker {
     fn apply_to_partition(&mut self, key: PartitionId, response: FetchedPartition) {
         // Ignore a response that belongs to an earlier position.
         let Some(asked) = self.session.asked(key) else { return };
-        let Some(entry) = self.partitions.get(&key) else { return };
+        let Some(entry) = self.partitions.get_mut(&key) else { return };
         let Some(partition) = entry.followed.partition.upgrade() else {
             // If it stayed in the session, the leader would respond to every request immediately with an error.
             self.remove_partition(key);
@@ -241,6 +271,7 @@ impl Worker {
             self.shared.throttle.add(bytes, None, self.shared.started.elapsed());
         }
 
+        entry.high_watermark = Offset::new(response.high_watermark);
         let follower_state = FollowerState { epoch: entry.followed.epoch, in_sync: entry.followed.in_sync };
         let followed = entry.followed.clone();
         match response::apply(&partition, follower_state, response) {

@@ -70,8 +70,9 @@ impl Worker {
                 entry.state = FetchState::Ready;
                 if entry.failures > 0 {
                     entry.failures = 0;
-                    self.inbox.failures.lock().forget_partition(key);
+                    self.inbox.failures(self.kind).forget_partition(key);
                 }
+                self.note_progress(key);
             }
             Err(failure) => self.handle_failure(key, &failure),
         }
@@ -79,7 +80,7 @@ impl Worker {
 
     /// A response has every error, but leaves out a partition with nothing new. For an idle one, that may be the only sign of success.
     pub(super) fn finish_omitted_partitions(&mut self) {
-        let failed = self.inbox.failures.lock().failed_partitions();
+        let failed = self.inbox.failures(self.kind).failed_partitions();
         for key in failed {
             if let Some(entry) = self.partitions.get(&key)
                 && entry.state == FetchState::Ready
@@ -113,7 +114,7 @@ impl Worker {
             "see the problems of that broker. The fetch is tried again"
         };
         let cause = format!("{name} of broker {} fails ({failure})", self.leader);
-        self.inbox.failures.lock().partition_failed(key, cause, repair);
+        self.inbox.failures(self.kind).partition_failed(key, cause, repair);
 
         if is_final {
             error!(partition = %name, leader = %self.leader, error = %failure, "replica is stopped");
