@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Weak};
 
-use foldhash::HashSet;
+use foldhash::{HashMap, HashSet};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
@@ -18,7 +18,7 @@ use crate::types::TopicId;
 /// The number of changes for which a [`FetchWaiter`] keeps its memory.
 const KEPT_CHANGES: usize = 48;
 /// The number of fetches for which a partition keeps its memory.
-const KEPT_REGISTRATIONS: usize = 4;
+const KEPT_REGISTRATIONS: usize = 3;
 
 /// The topic of a partition in a fetch: by id since v13, by name before.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -165,9 +165,9 @@ impl FetchWaiter {
     }
 }
 
-/// The fetches that watch one partition.
+/// The fetches that watch one partition, by the address of their waiter. A registration keeps that address from being used again.
 #[derive(Debug, Default)]
-pub struct FetchWaiters(Mutex<Vec<Registration>>);
+pub struct FetchWaiters(Mutex<HashMap<usize, Registration>>);
 
 #[derive(Debug)]
 struct Registration {
@@ -177,29 +177,38 @@ struct Registration {
 }
 
 impl FetchWaiters {
-    /// Adds changes of this partition to `watch`, under the name `partition`, until the watch is dropped. Cost: linear in the number of
-    /// fetches that watch the partition.
+    /// Adds changes of this partition to `watch`, under the name `partition`, until the watch is dropped. On average, the cost does not
+    /// depend on the number of other fetches.
     #[inline]
     pub fn add(&self, watch: &Arc<FetchWaiter>, partition: &PartitionKey) {
         let mut watches = self.0.lock();
-        if watches.iter().any(|other| Weak::as_ptr(&other.watch) == Arc::as_ptr(watch)) {
-            return;
+        if watches.len() == watches.capacity() {
+            watches.retain(|_, other| other.watch.strong_count() > 0);
+            // The next search is due when the number has doubled.
+            let count = watches.len();
+            watches.reserve(count);
         }
 
-        watches.retain(|other| other.watch.strong_count() > 0);
-        if watches.is_empty() && watches.capacity() > KEPT_REGISTRATIONS {
-            watches.shrink_to(KEPT_REGISTRATIONS);
-        }
-        watches.push(Registration { watch: Arc::downgrade(watch), partition: partition.clone() });
+        let new = || Registration { watch: Arc::downgrade(watch), partition: partition.clone() };
+        watches.entry(Arc::as_ptr(watch).addr()).or_insert_with(new);
     }
 
     /// Marks this partition as changed for the fetches that `concerns` returns true for, and tells them with `tell`.
     fn changed(&self, concerns: impl Fn(Readable) -> bool, tell: impl Fn(&FetchWaiter)) {
-        for Registration { watch, partition } in self.0.lock().iter() {
-            if let Some(watch) = watch.upgrade().filter(|watch| concerns(watch.readable)) {
+        let mut watches = self.0.lock();
+        let registered = watches.len();
+        watches.retain(|_, Registration { watch, partition }| {
+            let Some(watch) = watch.upgrade() else { return false };
+            if concerns(watch.readable) {
                 watch.mark(partition);
                 tell(&watch);
             }
+            true
+        });
+
+        // A table that a burst has left behind would slow down each change.
+        if watches.capacity() > 8 * registered.max(KEPT_REGISTRATIONS) {
+            watches.shrink_to(2 * registered);
         }
     }
 
@@ -294,9 +303,11 @@ mod tests {
     #[test]
     fn ended_fetch_is_removed_from_watches() {
         let watches = FetchWaiters::default();
-        for _ in 0..5 {
+        for _ in 0..500 {
             watches.add(&FetchWaiter::new(Readable::Committed), &key(0));
         }
-        assert_eq!(watches.0.lock().len(), 1);
+        assert!(watches.0.lock().len() <= KEPT_REGISTRATIONS);
+        watches.role_changed();
+        assert!(watches.0.lock().is_empty());
     }
 }

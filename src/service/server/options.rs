@@ -79,7 +79,7 @@ pub struct ServerOptions {
     pub connection_limits: watch::Receiver<ConnectionLimits>,
     /// A burst may accept as many connections as the rate allows in this time.
     pub connections_burst: Duration,
-    /// `socket.listen.backlog.size`.
+    /// The size of the accept queue. After a restart all clients connect at once. Linux lowers it to `net.core.somaxconn`.
     pub backlog: i32,
     pub clock: Clock,
 }
@@ -101,7 +101,7 @@ impl ServerOptions {
             connections_max: 20_000,
             connection_limits: watch::channel(ConnectionLimits::default()).1,
             connections_burst: Duration::from_secs(11),
-            backlog: 1024,
+            backlog: 16_384,
             clock: Clock::system(),
         }
     }

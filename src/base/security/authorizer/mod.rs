@@ -163,10 +163,36 @@ fn is_same_address(one: &str, other: &str) -> bool {
     one.contains(':') && address(one).is_some_and(|one| address(other) == Some(one))
 }
 
+/// Finds the ACLs of one client among those of a resource, which may name thousands of principals.
+struct EntrySearch<'a> {
+    host: &'a str,
+    /// The smallest possible entries of the client's principal, and of all principals.
+    starts: [AclEntry; 2],
+}
+
+impl<'a> EntrySearch<'a> {
+    fn new(client: Client<'a>) -> Self {
+        let start = |principal: &str| AclEntry {
+            principal: principal.to_owned(),
+            host: String::new(),
+            operation: Operation::All,
+            permission: Permission::Deny,
+        };
+        Self { host: client.host, starts: [client.principal, ANY_USER].map(start) }
+    }
+
+    fn among<'e>(&self, entries: &'e BTreeSet<AclEntry>) -> impl Iterator<Item = &'e AclEntry> {
+        let of_principal = self
+            .starts
+            .iter()
+            .flat_map(|start| entries.range(start..).take_while(|entry| entry.principal == start.principal));
+        of_principal.filter(|entry| entry.is_for_host(self.host))
+    }
+}
+
 impl AclEntry {
-    fn is_for(&self, client: Client<'_>) -> bool {
-        (self.principal == client.principal || self.principal == ANY_USER)
-            && (self.host == client.host || self.host == ANY || is_same_address(&self.host, client.host))
+    fn is_for_host(&self, host: &str) -> bool {
+        self.host == host || self.host == ANY || is_same_address(&self.host, host)
     }
 
     /// Whether this ACL is an ALLOW that includes `operation` (`AclAuthorizer`'s implied operations).
@@ -203,11 +229,12 @@ impl AccessConfig {
         if self.superusers.contains(client.principal) {
             return true;
         }
+        let search = EntrySearch::new(client);
         let mut is_allowed = false;
         let mut has_rules = false;
         for entries in matching(acls, kind, name) {
             has_rules = true;
-            for entry in entries.iter().filter(|entry| entry.is_for(client)) {
+            for entry in search.among(entries) {
                 if entry.denies(operation) {
                     return false;
                 }
@@ -228,9 +255,10 @@ impl AccessConfig {
         if self.superusers.contains(client.principal) {
             return true;
         }
+        let search = EntrySearch::new(client);
         let of_kind = || acls.iter().filter(|(resource, _)| resource.kind == kind);
         let has = |entries: &BTreeSet<AclEntry>, holds: &dyn Fn(&AclEntry) -> bool| {
-            entries.iter().any(|entry| entry.is_for(client) && holds(entry))
+            search.among(entries).any(holds)
         };
         let denied: Vec<_> = of_kind()
             .filter(|(_, entries)| has(entries, &|entry| entry.denies(operation)))

@@ -23,6 +23,8 @@ pub const UNUSED: Duration = Duration::from_secs(120);
 pub const UNUSED_WHILE_FULL: Duration = Duration::from_secs(10);
 /// Interval of the search for unused sessions.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
+/// A consumer without a session asks for one in each fetch. After one has found no room, the others do not search for this long.
+const SEARCH_PAUSE: Duration = Duration::from_millis(100);
 /// A consumer's session may use this fraction of the memory for sessions: 1 / `CONSUMER_PART`.
 const CONSUMER_PART: usize = 4;
 
@@ -43,6 +45,8 @@ impl CachedSession {
 #[derive(Default)]
 struct CachedSessions {
     by_id: BTreeMap<i32, CachedSession>,
+    /// See [`SEARCH_PAUSE`].
+    next_search: Duration,
     size_bytes: usize,
 }
 
@@ -50,6 +54,7 @@ impl CachedSessions {
     fn remove(&mut self, id: i32) {
         if let Some(slot) = self.by_id.remove(&id) {
             self.size_bytes -= slot.size_bytes;
+            self.next_search = Duration::ZERO;
         }
     }
 
@@ -93,7 +98,9 @@ impl FetchSessions {
         now: Duration,
     ) -> Result<SessionContext, SessionError> {
         if request.epoch <= 0 {
-            self.slots.lock().remove(request.id);
+            if request.id != 0 {
+                self.slots.lock().remove(request.id);
+            }
             let is_asked_for = request.epoch == 0 && !wanted.is_empty();
             let current = if is_asked_for { self.open(request, &wanted, now) } else { None };
             let sessionless = || SessionContext::Sessionless(wanted);
@@ -110,6 +117,10 @@ impl FetchSessions {
         wanted: &[FetchPartition],
         now: Duration,
     ) -> Option<SessionFetch> {
+        if !request.follower && now < self.slots.lock().next_search {
+            return None;
+        }
+
         let mut session = Session::new(request);
         // This runs without the lock, because a request can name a hundred thousand partitions.
         for partition in wanted {
@@ -123,6 +134,7 @@ impl FetchSessions {
         let session = Arc::new(Mutex::new(session));
         let mut slots = self.slots.lock();
         if !self.evict_until_fits(&mut slots, 1, size_bytes, request.follower, now) {
+            slots.next_search = now + SEARCH_PAUSE;
             return None;
         }
 
@@ -166,7 +178,7 @@ impl FetchSessions {
         session.epoch = epoch;
         session.watch.wake_all();
 
-        let is_changed = !(wanted.is_empty() && forgotten.is_empty());
+        let old_bytes = session.size_bytes();
         forgotten.iter().for_each(|key| session.remove(key));
         // They are marked as changed in the session, because the next request may arrive before this one has read them.
         session.watch.mark_all(wanted.iter().map(|partition| &partition.key));
@@ -176,7 +188,7 @@ impl FetchSessions {
 
         let size_bytes = session.size_bytes();
         drop(session);
-        if is_changed {
+        if size_bytes != old_bytes {
             self.resize(request, size_bytes, now)?;
         }
         Ok(SessionFetch { id: request.id, session: shared, epoch })
@@ -229,9 +241,8 @@ impl FetchSessions {
     /// Removes the sessions that were not used for [`UNUSED`].
     pub fn drop_unused(&self, now: Duration) {
         let mut slots = self.slots.lock();
-        while let Some(id) = slots.oldest(|slot| slot.is_unused_for(UNUSED, now)) {
-            slots.remove(id);
-        }
+        slots.by_id.retain(|_, slot| !slot.is_unused_for(UNUSED, now));
+        slots.size_bytes = slots.by_id.values().map(|slot| slot.size_bytes).sum();
     }
 }
 
