@@ -14,7 +14,7 @@ tests:
       - {series: 'ketcd_problems{namespace="a", pod="ketcd-0", kind="damaged_logs"}', values: 0x60}
       - {series: 'ketcd_log_directory_free_bytes{namespace="a", pod="ketcd-0"}', values: 50x60}
       - {series: 'ketcd_log_size_bytes{namespace="a", pod="ketcd-0"}', values: 50x60}
-      - {series: 'ketcd_group_lag{namespace="a", pod="ketcd-0", group="g", topic="t", partition="0"}', values: 20000x60}
+      - {series: 'ketcd_group_total_lag{namespace="a", pod="ketcd-0", group="g"}', values: 20000x60}
       - {series: 'ketcd_certificate_days_left{namespace="a", pod="ketcd-0", used_by="listener SSL"}', values: 30x60}
       - {series: 'ketcd_build_info{namespace="a", pod="ketcd-0"}', values: 1x60}
       - {series: 'kube_cronjob_status_last_schedule_time{namespace="a", cronjob="ketcd-backup"}', values: 100x60}
@@ -40,7 +40,7 @@ tests:
       - {series: 'ketcd_metadata_outage_current_seconds{namespace="a", pod="ketcd-0"}', values: 0+60x60}
       - {series: 'ketcd_log_directory_free_bytes{namespace="a", pod="ketcd-0"}', values: 10x60}
       - {series: 'ketcd_log_size_bytes{namespace="a", pod="ketcd-0"}', values: 90x60}
-      - {series: 'ketcd_group_lag{namespace="a", pod="ketcd-0", group="g", topic="t", partition="0"}', values: 20000+100x60}
+      - {series: 'ketcd_group_total_lag{namespace="a", pod="ketcd-0", group="g"}', values: 20000+100x60}
       - {series: 'ketcd_problems{namespace="a", pod="ketcd-0", kind="etcd_members"}', values: 1x60}
       - {series: 'ketcd_problems{namespace="a", pod="ketcd-1", kind="etcd_members"}', values: 1x60}
       - {series: 'ketcd_problems{namespace="a", pod="ketcd-0", kind="etcd_corrupt"}', values: 1x60}

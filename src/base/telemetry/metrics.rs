@@ -72,7 +72,7 @@ impl Drop for ScrapeRegistration {
 }
 
 /// Calls `write` at every scrape, to report numbers of other modules: partition counts, log sizes, memory budgets.
-/// `write` runs on the control runtime and must not block.
+/// `write` runs on a thread that serves no requests, and must hold their locks only briefly.
 pub fn on_scrape(write: impl Fn(&mut Scrape<'_>) + Send + Sync + 'static) -> ScrapeRegistration {
     let id = NEXT_SCRAPE_ID.fetch_add(1, Ordering::Relaxed);
     ON_SCRAPE.lock().insert(id, Arc::new(write));

@@ -160,14 +160,14 @@ spec:
             summary: "{{ $labels.pod }} uses {{ $value | humanizePercentage }} of vm.max_map_count: raise it on the node"
         - alert: KetcdGroupFallsBehind
           expr: |
-            sum by (namespace, job, group, topic) (ketcd_group_lag) > 10000
-              and sum by (namespace, job, group, topic) (delta(ketcd_group_lag[15m])) > 0
+            sum by (namespace, job, group) (ketcd_group_total_lag) > 10000
+              and sum by (namespace, job, group) (delta(ketcd_group_total_lag[15m])) > 0
           for: 15m
           labels:
             severity: warning
           annotations:
             runbook: docs/alerts.md#ketcdgroupfallsbehind
-            summary: "The group {{ $labels.group }} is {{ $value }} records behind on {{ $labels.topic }}, and more each minute"
+            summary: "The group {{ $labels.group }} is {{ $value }} records behind, and more each minute"
         # With the metrics of kube-state-metrics, for the CronJob that is named after the brokers.
         - alert: KetcdBackupFails
           expr: |

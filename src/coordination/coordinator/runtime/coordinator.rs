@@ -144,6 +144,11 @@ impl<S: Shard> Coordinator<S> {
         }
     }
 
+    /// The partitions that this broker leads.
+    pub fn partitions(&self) -> Vec<i32> {
+        self.shards.load().keys().copied().collect()
+    }
+
     /// As [`Coordinator::inspect`], for one partition. Also returns the leader epoch of its shard; `None` if that is not loaded.
     pub fn inspect_partition<T>(
         &self,

@@ -4,9 +4,11 @@
 //! [`Coordinators::ask_for_ranges`] requests the ranges of partitions from their leaders before each scrape.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
+use arc_swap::ArcSwap;
+use foldhash::{HashMap, HashSet};
 use futures_util::future::join_all;
-use parking_lot::Mutex;
 
 use super::Coordinators;
 use crate::broker::peers::{BrokerRequest, RESPONSE_TIMEOUT};
@@ -15,14 +17,16 @@ use crate::client::{BrokerConn, ClientError};
 use crate::coordinator::group::command::{GroupKind, GroupState, Name};
 use crate::coordinator::share::progress::Progress;
 use crate::replication::election;
-use crate::types::BrokerId;
+use crate::types::{BrokerId, task};
 
 /// Most committed offsets that one scrape reports: it must stay small however many groups there are.
 pub const OFFSETS_MAX: usize = 10_000;
+/// Most offsets that a scrape reads before it lets the requests of their shard go on.
+const OFFSETS_UNDER_LOCK: usize = 128;
 
 /// Ranges that the leaders returned at the last scrape, by topic and partition.
 #[derive(Debug, Default)]
-pub(in crate::broker) struct RemoteRanges(Mutex<BTreeMap<(String, i32), Range>>);
+pub(in crate::broker) struct ScrapedRanges(ArcSwap<HashMap<(Name, i32), Range>>);
 
 /// A committed offset, or the start offset of a share group.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,6 +56,8 @@ impl Committed {
 #[derive(Debug, Clone, Default)]
 pub struct GroupMetrics {
     pub states: BTreeMap<(GroupKind, GroupState), usize>,
+    /// The lag of each group, in all partitions whose range is known.
+    pub lags: BTreeMap<Name, i64>,
     /// Their committed offsets, at most [`OFFSETS_MAX`].
     pub committed: Vec<Committed>,
     /// Some committed offsets were left out.
@@ -59,32 +65,65 @@ pub struct GroupMetrics {
 }
 
 impl GroupMetrics {
-    fn add(&mut self, mut committed: impl Iterator<Item = Committed>) {
-        self.committed.extend(committed.by_ref().take(OFFSETS_MAX - self.committed.len()));
-        self.cut |= committed.next().is_some();
+    fn add(&mut self, committed: Committed) {
+        if let Some(lag) = committed.lag() {
+            let sum = self.lags.entry(committed.group.clone()).or_default();
+            *sum = sum.saturating_add(lag);
+        }
+
+        if self.committed.len() < OFFSETS_MAX {
+            self.committed.push(committed);
+        } else {
+            self.cut = true;
+        }
     }
 }
 
 impl Coordinators {
-    /// Reads every group once. Costs nothing if there are none.
+    /// Reads every committed offset, which takes too long for a thread that serves requests.
     pub fn group_metrics(&self) -> GroupMetrics {
         let mut numbers = GroupMetrics::default();
-        let image = self.cx.image();
         self.group.inspect(|shard| {
             for group in shard.listed() {
                 *numbers.states.entry((group.kind, group.state)).or_default() += 1;
             }
-            numbers.add(shard.offsets().iter(&image).map(|(group, topic, partition, offset)| Committed {
-                group: group.clone(),
-                topic: topic.clone(),
-                partition,
-                offset,
-                progress: None,
-                range: None,
-            }));
         });
+
+        let ranges = self.scraped_ranges.0.load_full();
+        self.for_each_committed(|committed| {
+            let range = ranges.get(&(committed.topic.clone(), committed.partition)).copied();
+            let range = range.or_else(|| self.own_range(&committed.topic, committed.partition));
+            numbers.add(Committed { range, ..committed });
+        });
+        numbers
+    }
+
+    /// `visit` runs without a lock.
+    fn for_each_committed(&self, mut visit: impl FnMut(Committed)) {
+        let image = self.cx.image();
+        let mut page = Vec::with_capacity(OFFSETS_UNDER_LOCK);
+
+        for index in self.group.partitions() {
+            let mut last = None;
+            while let Some((_, Some(key))) = self.group.inspect_partition(index, |shard| {
+                shard.offsets().visit_after(
+                    last,
+                    OFFSETS_UNDER_LOCK,
+                    &image,
+                    |group, topic, partition, offset| {
+                        let group = group.clone();
+                        let topic = topic.clone();
+                        page.push(Committed { group, topic, partition, offset, progress: None, range: None });
+                    },
+                )
+            }) {
+                last = Some(key);
+                page.drain(..).for_each(&mut visit);
+            }
+        }
+
         self.share.inspect(|shard| {
-            numbers.add(shard.progress().filter_map(|(key, progress)| {
+            page.extend(shard.progress().filter_map(|(key, progress)| {
                 let group = key.group.clone();
                 let topic = image.topic_by_id(key.topic)?.name.as_str().into();
                 let offset = progress.start();
@@ -92,25 +131,31 @@ impl Coordinators {
                 Some(Committed { group, topic, partition: key.index, offset, progress, range: None })
             }));
         });
-        // This lock is taken only after the locks of the shards are released.
-        let remote = self.remote_ranges.0.lock();
-        for committed in &mut numbers.committed {
-            let partition = (committed.topic.to_string(), committed.partition);
-            let (topic, index) = &partition;
-            committed.range = self.own_range(topic, *index).or_else(|| remote.get(&partition).copied());
-        }
-        numbers
+        page.into_iter().for_each(visit);
     }
 
-    /// Requests the ranges of the partitions that groups of this coordinator read. Costs nothing if there are none.
-    pub async fn ask_for_ranges(&self) {
-        let committed = self.group_metrics().committed;
-        let wanted = committed.iter().map(|one| (one.topic.to_string(), one.partition)).collect();
+    /// Requests the ranges of the partitions that groups of this coordinator read.
+    pub async fn ask_for_ranges(self: &Arc<Self>) {
+        let this = Arc::clone(self);
+        let Ok(wanted) = task::spawn_blocking(move || this.partitions_of_groups()).await else { return };
         let returned = self.ranges(&wanted).await;
-        let mut ranges = self.remote_ranges.0.lock();
-        // Keep the earlier ranges of leaders that did not respond: those leaders have at least these records.
-        ranges.retain(|partition, _| wanted.contains(partition));
-        ranges.extend(returned);
+
+        let earlier = self.scraped_ranges.0.load_full();
+        let ranges = wanted.iter().filter_map(|partition| {
+            let key = (Name::from(partition.0.as_str()), partition.1);
+            // A leader that did not respond has at least the records of its earlier range.
+            let range = *returned.get(partition).or_else(|| earlier.get(&key))?;
+            Some((key, range))
+        });
+        self.scraped_ranges.0.store(Arc::new(ranges.collect()));
+    }
+
+    fn partitions_of_groups(&self) -> BTreeSet<(String, i32)> {
+        let mut partitions = HashSet::default();
+        self.for_each_committed(|committed| {
+            partitions.insert((committed.topic, committed.partition));
+        });
+        partitions.into_iter().map(|(topic, index)| (topic.to_string(), index)).collect()
     }
 
     /// The ranges of those of these partitions whose leaders respond.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use self::group_lag::RemoteRanges;
+use self::group_lag::ScrapedRanges;
 use self::internal_topics::Creation;
 use self::restored_offsets::Pending;
 use super::admin::Admin;
@@ -42,7 +42,7 @@ pub struct Coordinators {
     pub share: Arc<ShareCoordinator>,
     /// The creations of internal topics, by name.
     creations: Mutex<BTreeMap<&'static str, Creation>>,
-    remote_ranges: RemoteRanges,
+    scraped_ranges: ScrapedRanges,
 }
 
 impl Coordinators {
@@ -76,7 +76,7 @@ impl Coordinators {
             transaction,
             share,
             creations: Mutex::default(),
-            remote_ranges: RemoteRanges::default(),
+            scraped_ranges: ScrapedRanges::default(),
         })
     }
 

@@ -16,6 +16,7 @@ use axum::{Router, middleware};
 use futures_util::future::BoxFuture;
 use serde::Serialize;
 use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -200,6 +201,10 @@ fn lines(checks: &[Check], well: bool) -> String {
 }
 
 async fn metrics_text(State(source): Source, headers: HeaderMap) -> Response {
+    // A scrape may take a core for a while, so they take turns.
+    static SCRAPES: Semaphore = Semaphore::const_new(2);
+    let turn = SCRAPES.acquire().await;
+
     source.before_metrics().await;
     let accepts = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let format = if accepts.contains("application/openmetrics-text") {
@@ -207,9 +212,15 @@ async fn metrics_text(State(source): Source, headers: HeaderMap) -> Response {
     } else {
         Format::Prometheus
     };
-    match metrics::render(format, apis::name) {
-        Ok(text) => ([(header::CONTENT_TYPE, format.content_type())], text).into_response(),
-        Err(_) => (StatusCode::INTERNAL_SERVER_ERROR, "a metric cannot be written").into_response(),
+
+    // The coordinators complete their writes on this thread, so commits would wait for the rendering.
+    let rendered = task::spawn_blocking(move || {
+        let _turn = turn;
+        metrics::render(format, apis::name)
+    });
+    match rendered.await {
+        Ok(Ok(text)) => ([(header::CONTENT_TYPE, format.content_type())], text).into_response(),
+        _ => (StatusCode::INTERNAL_SERVER_ERROR, "a metric cannot be written").into_response(),
     }
 }
 

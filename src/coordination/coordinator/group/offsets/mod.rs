@@ -11,6 +11,7 @@ mod table;
 mod tests;
 
 use self::pending::{GroupPartition, Pending};
+pub use self::table::OffsetKey;
 use self::table::Table;
 use super::command::{
     EndTransaction, FetchedOffset, FetchedOffsets, Name, OffsetCommit, OffsetDelete, OffsetFetch,
@@ -402,6 +403,24 @@ impl Offsets {
     pub fn iter(&self, image: &ClusterImage) -> impl Iterator<Item = (&Name, &Name, i32, i64)> {
         let present = self.table.iter().filter(|(_, topic, _, entry)| !is_gone(image, topic, entry.topic_id));
         present.map(|(group, topic, partition, entry)| (group, topic, partition, entry.offset))
+    }
+
+    /// As [`Offsets::iter`], for at most `count` offsets after the key `last`. Returns the key for the next call, unless none was left.
+    pub fn visit_after(
+        &self,
+        last: Option<OffsetKey>,
+        count: usize,
+        image: &ClusterImage,
+        mut visit: impl FnMut(&Name, &Name, i32, i64),
+    ) -> Option<OffsetKey> {
+        let mut visited = None;
+        for (key, group, topic, entry) in self.table.after(last).take(count) {
+            if !is_gone(image, topic, entry.topic_id) {
+                visit(group, topic, key.partition, entry.offset);
+            }
+            visited = Some(key);
+        }
+        visited
     }
 
     /// Every committed offset, for a backup.

@@ -1,7 +1,7 @@
 //! The storage of committed offsets: one ordered map of small entries, about 100 bytes of memory each.
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
+use std::ops::{Bound, RangeInclusive};
 
 use super::names::Names;
 use crate::coordinator::group::command::Name;
@@ -19,7 +19,7 @@ pub(super) struct Table {
 
 /// Group and topic by their numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct OffsetKey {
+pub struct OffsetKey {
     group: u32,
     topic: u32,
     pub(super) partition: i32,
@@ -180,9 +180,18 @@ impl Table {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&Name, &Name, i32, &StoredOffset)> {
-        self.entries.iter().filter_map(|(key, entry)| {
+        self.after(None).map(|(key, group, topic, entry)| (group, topic, key.partition, entry))
+    }
+
+    /// The offsets after the key `last`, or all of them, with their groups and topics.
+    pub(super) fn after(
+        &self,
+        last: Option<OffsetKey>,
+    ) -> impl Iterator<Item = (OffsetKey, &Name, &Name, &StoredOffset)> {
+        let start = last.map_or(Bound::Unbounded, Bound::Excluded);
+        self.entries.range((start, Bound::Unbounded)).filter_map(|(key, entry)| {
             let group = &self.groups.slot(key.group)?.name;
-            Some((group, &self.topics.slot(key.topic)?.name, key.partition, entry))
+            Some((*key, group, &self.topics.slot(key.topic)?.name, entry))
         })
     }
 }
