@@ -42,6 +42,8 @@ pub enum MemoryPool {
     RemoteCache,
     FetchSessions,
     ShareSessions,
+    /// The state of idempotent producers. It cannot be limited, so health warns above this part.
+    Producers,
 }
 
 impl MemoryPool {
@@ -50,7 +52,7 @@ impl MemoryPool {
         limit_bytes
             / match self {
                 Self::Requests => 4,
-                Self::Decompression | Self::Cleaner | Self::ReadAhead => 8,
+                Self::Decompression | Self::Cleaner | Self::ReadAhead | Self::Producers => 8,
                 Self::RemoteCache => 16,
                 Self::DecodedRequest | Self::ReplicaFetches | Self::FetchSessions | Self::ShareSessions => 32,
             }

@@ -68,6 +68,7 @@ pub use partition_log::write::append::AppendResult;
 pub use partition_log::write::set_aside::Diverged;
 pub use partition_log::writer::AppendInfo;
 pub use producers::transactions::AbortedTransaction;
+pub use producers::usage::ProducerUsage;
 pub use producers::{Batch, ProducerEntry, ProducerState, Producers, snapshot as producer_snapshot};
 pub use removal_reason::{RemovalReason, UNKNOWN_END};
 pub use segment::holes::{Hole, HoleKind};

@@ -196,7 +196,7 @@ enumeration! {
         ///
         /// Repair: Stop the broker, or use it again with `ketcd cluster drain ID --undo`.
         Drained => "drained",
-        /// The controller cannot replace replicas of brokers that are gone.
+        /// The controller cannot replace replicas of brokers that are gone, or that `ketcd cluster drain --replicas` is to empty.
         ///
         /// Repair: Add a broker or disk space, as the message says.
         ReplicasNotReplaced => "replicas_not_replaced",
@@ -280,6 +280,10 @@ enumeration! {
         ///
         /// Repair: After the [maintenance](operations.md#take-a-broker-out-of-service), run `ketcd cluster drain ID --undo`.
         LeadershipsDrained => "leaderships_drained",
+        /// The state of idempotent producers takes more than an eighth of this broker's memory.
+        ///
+        /// Repair: Make applications reuse their producers, or lower `producer.id.expiration.ms`.
+        ProducersMany => "producers_many",
         /// The keys that check the tokens of OAUTHBEARER cannot be read again.
         ///
         /// Repair: Repair the provider, or correct `sasl.oauthbearer.jwks.endpoint.url`.
@@ -335,6 +339,7 @@ impl ProblemKind {
             | Self::EtcdStatusRefused
             | Self::EtcdAuthenticationOff
             | Self::LeadershipsDrained
+            | Self::ProducersMany
             | Self::TokenKeysNotRead
             | Self::CertificateExpires
             | Self::CertificateNotReloaded

@@ -7,6 +7,7 @@ mod topics;
 
 use crate::broker::Broker;
 use crate::client::reports::{Problem, ProblemKind, Severity};
+use crate::log::ProducerUsage;
 use crate::telemetry::metrics::{Scrape, report};
 
 pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
@@ -14,6 +15,7 @@ pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
     let partitions = topics.iter().flat_map(|topic| topic.partitions());
     let (count, bytes) = partitions
         .fold((0u64, 0u64), |(count, bytes), partition| (count + 1, bytes + partition.log().size_bytes()));
+    let producers = ProducerUsage::of_process();
     report! { scrape =>
         /// Partitions with a replica on this broker (kafka.server:type=ReplicaManager,name=PartitionCount)
         gauge ketcd_broker_partitions = count;
@@ -21,6 +23,10 @@ pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
         gauge ketcd_broker_topics = topics.len();
         /// Bytes of all logs
         gauge ketcd_log_size_bytes = bytes;
+        /// Idempotent producers, counted in each open log that they wrote to (kafka.server:type=ReplicaManager,name=ProducerIdCount)
+        gauge ketcd_log_producer_states = producers.states;
+        /// Memory that the states of producers hold
+        gauge ketcd_log_producer_state_bytes = producers.bytes;
         /// Fetch sessions (kafka.server:type=FetchSessionCache,name=NumIncrementalFetchSessions)
         gauge ketcd_broker_fetch_sessions = broker.fetches.sessions.count();
         /// Memory that fetch sessions hold

@@ -5,11 +5,15 @@
 
 pub mod snapshot;
 pub(super) mod transactions;
+pub(super) mod usage;
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 
+use smallvec::SmallVec;
+
 use self::transactions::Change;
+use self::usage::CountedUsage;
 use super::append_options::{AppendOptions, Origin, VerificationGuard};
 use super::error::AppendError;
 use crate::protocol::records::batch::BatchHeader;
@@ -21,11 +25,15 @@ use crate::types::{LeaderEpoch, Millis, Offset, Producer, ProducerEpoch, Produce
 /// more to the new leader before the old one has answered. Kafka keeps five: once the new leader has stored another batch, it refuses the first
 /// one each time the client repeats it. The Java client then gives up after `delivery.timeout.ms`; librdkafka causes a second copy of the records.
 const BATCHES: usize = 10;
+/// An id and a pointer, in a table that is half full.
+const TABLE_ENTRY_BYTES: usize = 32;
 
 /// The producers of one log. Limited to those that wrote within `producer.id.expiration.ms`.
 #[derive(Debug, Default, Clone)]
 pub struct Producers {
-    entries: HashMap<i64, ProducerState, BuildHasherDefault<IdHasher>>,
+    /// The states are boxed, because more than half of the table may be empty.
+    entries: HashMap<i64, Box<ProducerState>, BuildHasherDefault<IdHasher>>,
+    usage: CountedUsage,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,8 +51,8 @@ pub struct ProducerState {
     pub transaction_start: Option<i64>,
     /// Offset of the last marker, -1 if none is known. Not in snapshots.
     last_marker: i64,
-    batches: [Batch; BATCHES],
-    count: u8,
+    /// A short-lived producer often has only one.
+    batches: SmallVec<[Batch; 1]>,
 }
 
 /// A batch, as kept for the detection of duplicates.
@@ -91,25 +99,20 @@ impl Batch {
 impl ProducerState {
     /// Creates a producer with one batch or none.
     pub fn new(epoch: i16, coordinator_epoch: i32, last_timestamp: Millis, last: Option<Batch>) -> Self {
-        let mut state = Self {
+        Self {
             epoch,
             coordinator_epoch,
             last_timestamp,
             seen_ms: last_timestamp,
             transaction_start: None,
             last_marker: -1,
-            batches: [Batch::default(); BATCHES],
-            count: 0,
-        };
-        if let Some(batch) = last {
-            state.push(batch);
+            batches: last.into_iter().collect(),
         }
-        state
     }
 
     /// The kept batches, oldest first.
     pub fn batches(&self) -> &[Batch] {
-        self.batches.get(..usize::from(self.count)).unwrap_or_default()
+        &self.batches
     }
 
     /// The error for a batch that this producer's epoch fences.
@@ -120,15 +123,16 @@ impl ProducerState {
     }
 
     fn push(&mut self, batch: Batch) {
-        let count = usize::from(self.count);
-        if count == BATCHES {
-            self.batches.copy_within(1.., 0);
-        } else {
-            self.count += 1;
+        if self.batches.len() == BATCHES {
+            self.batches.remove(0);
         }
-        if let Some(place) = self.batches.get_mut(count.min(BATCHES - 1)) {
-            *place = batch;
-        }
+        self.batches.reserve_exact(1);
+        self.batches.push(batch);
+    }
+
+    fn size_bytes(&self) -> usize {
+        let batches = if self.batches.spilled() { self.batches.capacity() } else { 0 };
+        TABLE_ENTRY_BYTES + size_of::<Self>() + batches * size_of::<Batch>()
     }
 }
 
@@ -258,11 +262,15 @@ impl Producers {
             return None;
         }
 
-        let new_state = || ProducerState::new(header.producer_epoch, -1, header.max_timestamp, None);
+        let new_state = || {
+            let state = ProducerState::new(header.producer_epoch, -1, header.max_timestamp, None);
+            self.usage.add(&state);
+            Box::new(state)
+        };
         let state = self.entries.entry(header.producer_id).or_insert_with(new_state);
         if state.epoch != header.producer_epoch {
             state.epoch = header.producer_epoch;
-            state.count = 0;
+            state.batches.clear();
         }
         state.last_timestamp = header.max_timestamp;
         state.seen_ms = now;
@@ -285,7 +293,7 @@ impl Producers {
             offset_delta: header.last_offset_delta,
             timestamp: header.max_timestamp,
         };
-        state.push(batch);
+        self.usage.change(state, |state| state.push(batch));
 
         // Compaction empties only batches of decided transactions, and may have removed their marker.
         let begins =
@@ -310,16 +318,24 @@ impl Producers {
     pub fn insert(&mut self, producer_id: i64, state: ProducerState) {
         match self.entries.get_mut(&producer_id) {
             Some(known) if known.epoch == state.epoch => {
-                state.batches().iter().for_each(|batch| known.push(*batch));
+                self.usage.change(known, |known| state.batches().iter().for_each(|batch| known.push(*batch)));
             }
-            _ => drop(self.entries.insert(producer_id, state)),
+            Some(known) => self.usage.change(known, |known| *known = state),
+            None => {
+                self.usage.add(&state);
+                self.entries.insert(producer_id, Box::new(state));
+            }
         }
     }
 
     /// Removes producers that last wrote before `before`, unless they have an open transaction. Returns the number of removed ones.
     pub fn expire(&mut self, before: Millis) -> usize {
         let count = self.entries.len();
-        self.entries.retain(|_, state| state.transaction_start.is_some() || state.seen_ms >= before);
+        for (_, state) in
+            self.entries.extract_if(|_, state| state.transaction_start.is_none() && state.seen_ms < before)
+        {
+            self.usage.remove(&state);
+        }
         // Otherwise the table would keep its size after a flood of producers.
         self.entries.shrink_to(self.entries.len() * 2);
         count - self.entries.len()
@@ -341,7 +357,7 @@ impl Producers {
 
     /// All producers, in any order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (i64, &ProducerState)> {
-        self.entries.iter().map(|(id, state)| (*id, state))
+        self.entries.iter().map(|(id, state)| (*id, &**state))
     }
 
     /// All producers for DescribeProducers, sorted by id.

@@ -4,9 +4,10 @@ use std::ops::Range;
 
 use crate::broker::reports::Reports;
 use crate::client::reports::{Message, Problem, ProblemKind};
-use crate::log::{Hole, Stray, Unusable};
+use crate::log::{Hole, ProducerUsage, Stray, Unusable};
 use crate::replication::{OfflineReason, Stage};
 use crate::types::TopicPartition;
+use crate::types::memory::MemoryPool;
 use crate::types::words::{self, count_with_first};
 
 /// Records that seem lost may be on another disk.
@@ -16,6 +17,24 @@ const ACCEPT: &str = "`ketcd cluster accept-loss` lists all losses, and ends thi
 const LISTED_MAX: usize = 20;
 
 impl Reports {
+    pub(super) fn many_producers(&self) -> Option<Problem> {
+        let ProducerUsage { states, bytes } = ProducerUsage::of_process();
+        let memory = self.cx.broker_config().memory_limit_bytes;
+        if bytes <= MemoryPool::Producers.of(memory) {
+            return None;
+        }
+
+        let used = words::bytes(bytes as u64);
+        let memory = words::bytes(memory as u64);
+        let warning = Message {
+        fact: &format!("{states} states of idempotent producers take {used} of its {memory} of memory"),
+        consequence: "it runs out of memory if producers keep starting faster than they expire",
+        repair: "make applications reuse their producers, or run `ketcd config set producer.id.expiration.ms=1h`",
+    }
+    .of(ProblemKind::ProducersMany, 1);
+        Some(warning)
+    }
+
     pub(super) fn of_logs(&self) -> Vec<Problem> {
         let mut problems = Vec::new();
         // This reads the disks, and the report of one that hangs must not wait for it.

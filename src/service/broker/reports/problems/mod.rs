@@ -45,6 +45,7 @@ impl Reports {
         warnings.extend(etcd::without_authentication(&database));
         warnings.extend(self.leaderships_drained());
         warnings.extend(self.records_set_aside());
+        warnings.extend(self.many_producers());
         warnings.extend(self.cx.health.found(Severity::Warning));
         warnings
     }
