@@ -39,7 +39,7 @@ pub(super) use extension::step;
 const UNKNOWN: Millis = Millis::MIN;
 /// The maximum number of newly appended bytes that reads assume to be in memory, without a check.
 const HOT_BYTES: u32 = 1 << 20;
-/// A reader within this distance of the log's end does not count as behind.
+/// A reader of new records within this distance of the log's end does not count as behind.
 const NEAR_END_BYTES: u32 = 32 << 20;
 /// The next segment's id. It wraps after four billion segments, when no cursor with an equal id exists any more.
 static NEXT_ID: AtomicU32 = AtomicU32::new(0);
@@ -322,11 +322,13 @@ impl Segment {
 
     /// Whether the bytes from `position` on were written so recently that they are in memory.
     fn is_hot(&self, position: u32) -> bool {
-        position >= self.hot_from.load(Ordering::Relaxed) && self.is_among_last(HOT_BYTES, position)
+        self.is_among_last(HOT_BYTES, position)
     }
 
+    /// Whether `position` is among the last `bytes`, and was written in the last seconds.
     fn is_among_last(&self, bytes: u32, position: u32) -> bool {
         self.is_active.load(Ordering::Relaxed)
+            && position >= self.hot_from.load(Ordering::Relaxed)
             && position >= self.written_from.load(Ordering::Relaxed)
             && position.saturating_add(bytes) >= self.size_bytes()
     }

@@ -184,8 +184,8 @@ fn only_committed_records_that_are_not_new_are_sent_from_their_file() {
     log.update_high_watermark(log.log_end_offset());
     read_ahead(&log, 8);
     assert!(!has_file(read(&log, BATCHES - 1)), "after a crash, it would count as uncommitted");
-    fixture.clock.advance(Duration::from_secs(61));
-    fixture.dirs().housekeep();
+
+    // That reader has brought the checkpoint forward.
     read_ahead(&log, 8);
     assert_eq!([BATCHES - 1, BATCHES].map(|offset| has_file(read(&log, offset))), [true, false]);
 }

@@ -23,6 +23,10 @@ impl Log {
         let Some(segment) = segments.as_ref().and_then(|all| all.get(cursor.segment_in(all)?)) else {
             return;
         };
+        if !segment.is_near_end(cursor.position) {
+            self.update_stored_high_watermark(segment, cursor.offset());
+        }
+
         let half = u32::try_from(bytes / 2).unwrap_or(u32::MAX);
         if segment.is_ready(cursor.position..cursor.position.saturating_add(half)) {
             return;
@@ -38,11 +42,28 @@ impl Log {
         });
     }
 
-    /// Notes how much of a segment may be sent with `sendfile`, and opens its file for that, if that is needed and possible.
-    fn open_to_send(&self, segment: &Arc<Segment>) {
+    /// Notes how much of a segment may be sent with `sendfile`. If a reader at `next` is beyond that, it brings the checkpoint forward:
+    /// until then its records are copied, at twice the CPU time.
+    fn update_stored_high_watermark(self: &Arc<Self>, segment: &Segment, next: Offset) {
         let log_dir = self.log_dir();
         let stored = log_dir.checkpoints.lock().get(Checkpoint::HighWatermark, self.partition());
         segment.stored_high_watermark.store(stored, Ordering::Relaxed);
+
+        if (stored..self.high_watermark().get()).contains(&next.get()) && log_dir.may_store_early() {
+            let log = Arc::clone(self);
+            let directory_id = log_dir.directory_id;
+            // After a failure, housekeeping tries again and reports it.
+            drop(log_dir.store_soon(Checkpoint::HighWatermark, move |offsets| {
+                if log.directory_id() == directory_id && !log.is_removed() {
+                    offsets.insert(log.partition().clone(), log.high_watermark().get());
+                }
+            }));
+        }
+    }
+
+    /// Opens the file of a segment for `sendfile`, if that is needed and possible.
+    fn open_to_send(&self, segment: &Arc<Segment>) {
+        let log_dir = self.log_dir();
         if segment.sendable_file().is_some() {
             return;
         }
