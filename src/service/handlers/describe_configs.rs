@@ -18,17 +18,18 @@ use super::dispatch::reports::{self, BROKER_REPORTS, BrokerReport};
 use super::dispatch::wire::{config_entity, keep_first, text};
 use crate::broker::admin::configs::entries;
 use crate::broker::admin::topics::not_found;
+use crate::broker::controller::rebalance_preview;
 use crate::broker::errors::ApiError;
 use crate::broker::reports::why;
 use crate::broker::tiering;
-use crate::client::reports::{TIERS, WHY};
+use crate::client::reports::{DRAIN_PREVIEW, REBALANCE_PREVIEW, TIERS, WHY};
 use crate::config::key::Kind;
 use crate::config::{ConfigRow, ConfigSource};
 use crate::metadata::image::ConfigEntity;
 use crate::metadata::keys::Applied;
 use crate::protocol::error::ErrorCode;
 use crate::resources::owners::stored;
-use crate::types::TopicPartition;
+use crate::types::{BrokerId, TopicPartition};
 
 impl AsyncApi for DescribeConfigsRequest {
     const VERSIONS: Versions = 1..=4;
@@ -147,7 +148,7 @@ fn rows(
     }
 }
 
-/// The entries whose names are not in the registry of keys: what was applied, the report about one partition, and the tiers of a topic.
+/// The entries whose names are not in the registry of keys: what was applied, the report about one partition, the tiers of a topic, and plans.
 async fn without_keys(
     context: &RequestContext,
     access: &Access,
@@ -176,8 +177,22 @@ async fn without_keys(
             let tiers = held.map(|topic| tiering::reports(&topic)).unwrap_or_default();
             Ok(vec![(TIERS.name.to_owned(), TIERS.encode(&tiers))])
         }
+        (ConfigEntity::Broker(_), _) => Ok(planned_moves(context, resource).await.into_iter().collect()),
         _ => Ok(Vec::new()),
     }
+}
+
+/// The first preview of a rebalance or a drain that the request names.
+async fn planned_moves(
+    context: &RequestContext,
+    resource: &DescribeConfigsResource,
+) -> Option<(String, String)> {
+    let (key, drained) = resource.configuration_keys.iter().flatten().find_map(|key| {
+        let drained = DRAIN_PREVIEW.argument_in(key).and_then(|id| id.parse().ok()).map(BrokerId);
+        (drained.is_some() || key.as_str() == REBALANCE_PREVIEW.name).then_some((key, drained))
+    })?;
+    let preview = rebalance_preview::of(&context.broker.peers, drained).await?;
+    Some((key.to_string(), REBALANCE_PREVIEW.encode(&preview)))
 }
 
 fn read_only(name: String, value: String) -> DescribeConfigsResourceResult {

@@ -65,6 +65,8 @@ pub const STRAYS: Report<Vec<StrayLog>> = Report::new("ketcd.strays");
 pub const DELETED_TOPICS: Report<Vec<DeletedTopic>> = Report::new("ketcd.deleted.topics");
 /// What a rebalance would move.
 pub const REBALANCE_PREVIEW: Report<RebalancePreview> = Report::new("ketcd.rebalance.plan");
+/// What would move if the broker in the argument left. Earlier versions lack this entry.
+pub const DRAIN_PREVIEW: Report<RebalancePreview> = Report::new("ketcd.drain.plan.");
 /// One report of its logs after a restore of etcd, or one `None` while it cannot give it. Earlier versions lack this entry.
 pub const RESTORED_LOGS: Report<Vec<Option<RestoredLogs>>> = Report::new("ketcd.restored.report");
 /// What earlier versions use instead: the log of each replica whose record comes from a backup.
@@ -260,8 +262,9 @@ pub struct KeptLogs {
     pub may_be_incomplete: bool,
 }
 
-/// The moves that a rebalance would make, or still has to make.
+/// The moves that a rebalance or a drain would make, or still has to make.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct RebalancePreview {
     /// A rebalance was requested and is not finished.
     pub asked: bool,
@@ -275,6 +278,27 @@ pub struct RebalancePreview {
     pub leaders: usize,
     /// Some of the partitions that get other replicas.
     pub moves: Vec<PlannedMove>,
+    /// The size of all copies.
+    pub bytes: u64,
+    /// Partitions that would move if the disks had room.
+    pub partitions_left_out: usize,
+    /// Some of those.
+    pub left_out: Vec<PlannedMove>,
+    pub disks: Vec<PlannedDisk>,
+    /// Brokers that have not described their disks.
+    pub unmeasured: Vec<i32>,
+}
+
+/// The space that is used on the disk of a log directory, now and after all moves.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PlannedDisk {
+    pub broker: i32,
+    pub directory: String,
+    pub total_bytes: u64,
+    pub before_bytes: u64,
+    pub after_bytes: u64,
+    /// The part of `before_bytes` that its replicas take.
+    pub replica_bytes: u64,
 }
 
 /// A partition and its replicas.
@@ -287,6 +311,9 @@ pub struct PlannedMove {
     pub from: Vec<i32>,
     /// The planned replicas.
     pub to: Vec<i32>,
+    /// The size of its copies.
+    #[serde(default)]
+    pub bytes: u64,
 }
 
 /// A broker's logs of the partitions that wait for an election by logs, and of the partitions that etcd lacks.

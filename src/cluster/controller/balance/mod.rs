@@ -1,11 +1,13 @@
 //! Computes reassignments that balance replicas and leaders over the brokers. Pure.
 //!
 //! The steps, in order: move replicas away from brokers that leave, spread partitions over as many racks and then nodes as possible, even
-//! out the number of replicas, then the number of preferred leaders. Each step uses only the current assignment, so a plan can be applied a
+//! out the number of replicas, then their bytes, then the number of preferred leaders.
+//! Each step uses only the current assignment, so a plan can be applied a
 //! few moves at a time and computed again in between. This terminates, because no move undoes what an earlier step has gained.
 //!
-//! The number of replicas is balanced, not their size: if partitions differ much in size, so does the disk usage of brokers.
+//! No step gives a broker more than it has room for. A replica that leaves makes no room, because it is removed last (rule U4).
 
+mod disks;
 mod leaders;
 #[cfg(test)]
 mod tests;
@@ -14,6 +16,7 @@ use std::cmp::Reverse;
 use std::collections::binary_heap::PeekMut;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
+use self::disks::Contents;
 use super::locations::Locations;
 use crate::metadata::keys::Substitute;
 use crate::types::{BrokerId, Location, TopicId};
@@ -36,8 +39,10 @@ pub struct Member {
     pub location: Location,
     /// What the plan may do with its replicas.
     pub part: BrokerPolicy,
-    /// It takes replicas of leaving brokers and of substitutes while their bytes stay below this.
+    /// It takes replicas while their bytes stay below this.
     pub room_bytes: u64,
+    /// The size of its disks; 0 if that is unknown.
+    pub capacity_bytes: u64,
 }
 
 /// A partition.
@@ -104,18 +109,20 @@ pub enum Goal {
     Leave,
     /// Also balance all brokers. No replica moves only because it shares a node.
     Even,
-    /// Also spread the replicas of each partition over the nodes.
+    /// Also spread the replicas of each partition over the nodes, and exchange replicas between uneven disks.
     Spread,
     /// Only move the replicas of substitutes back.
     Back,
 }
 
-/// Computes the next moves, for at most `most` partitions, in the order of topics and partitions. Deterministic.
+/// Computes the next moves, in the order of topics and partitions. They change at most `most` partitions, or one more to complete an
+/// exchange. Deterministic.
 ///
 /// # Cost
-/// 10,000 partitions: some milliseconds for a few moves, up to 20 for all (release build, five brokers).
+/// A rebalance plans all of its moves to choose the next ones, so it must not run on a thread that serves requests.
 pub fn plan(members: &[Member], partitions: &[PartitionAssignment], goal: Goal, most: usize) -> Plan {
-    let mut draft = Draft::new(members, partitions, most);
+    let locations = Locations::new(members);
+    let mut draft = Draft::new(members, &locations, partitions, most);
     match goal {
         Goal::Leave | Goal::Even | Goal::Spread => draft.empty_leaving(),
         Goal::Back => draft.move_back(),
@@ -125,7 +132,10 @@ pub fn plan(members: &[Member], partitions: &[PartitionAssignment], goal: Goal, 
         if goal == Goal::Spread {
             draft.spread_over_nodes();
         }
-        draft.even_replicas();
+        draft.even_replicas_by_size();
+        if goal == Goal::Spread {
+            draft.exchange_between_disks();
+        }
         if !draft.is_full() {
             return draft.with_even_leaders();
         }
@@ -133,14 +143,43 @@ pub fn plan(members: &[Member], partitions: &[PartitionAssignment], goal: Goal, 
     draft.into_plan()
 }
 
+/// The moves that would follow those of `planned` if all brokers had room.
+pub fn left_out(
+    members: &[Member],
+    partitions: &[PartitionAssignment],
+    planned: &Plan,
+    goal: Goal,
+) -> Vec<Move> {
+    let moved: BTreeMap<_, _> =
+        planned.moves.iter().map(|one| ((one.topic, one.partition), &one.replicas)).collect();
+    let mut after = partitions.to_vec();
+    for placed in &mut after {
+        if let Some(replicas) = moved.get(&(placed.topic, placed.partition)) {
+            placed.replicas.clone_from(replicas);
+        }
+    }
+
+    let unlimited = |member: &Member| Member { room_bytes: u64::MAX, capacity_bytes: 0, ..member.clone() };
+    plan(&members.iter().map(unlimited).collect::<Vec<_>>(), &after, goal, usize::MAX).moves
+}
+
+/// The move of one replica of the partition at `index`.
+#[derive(Debug, Clone, Copy)]
+struct Step {
+    index: usize,
+    from: BrokerId,
+    to: BrokerId,
+}
+
 /// For a pair of brokers and a topic: how many more replicas of the topic the first broker has, and the partitions that may move to
 /// the second. The last partition moves first.
 type TopicImbalance = (isize, TopicId, Vec<usize>);
 type Movable = BTreeMap<(BrokerId, BrokerId), BinaryHeap<TopicImbalance>>;
 
+#[derive(Clone)]
 struct Draft<'a> {
     members: BTreeMap<BrokerId, &'a Member>,
-    locations: Locations,
+    locations: &'a Locations,
     partitions: &'a [PartitionAssignment],
     /// The current replicas of each partition.
     replicas: Vec<Vec<BrokerId>>,
@@ -149,27 +188,35 @@ struct Draft<'a> {
     topic_counts: BTreeMap<(TopicId, BrokerId), usize>,
     /// Bytes that this plan gives to each broker.
     given_bytes: BTreeMap<BrokerId, u64>,
+    contents: BTreeMap<BrokerId, Contents>,
     changed: BTreeSet<usize>,
     most: usize,
     stuck: Vec<(TopicId, i32)>,
 }
 
 impl<'a> Draft<'a> {
-    fn new(members: &'a [Member], partitions: &'a [PartitionAssignment], most: usize) -> Self {
+    fn new(
+        members: &'a [Member],
+        locations: &'a Locations,
+        partitions: &'a [PartitionAssignment],
+        most: usize,
+    ) -> Self {
         let mut draft = Self {
             members: members.iter().map(|member| (member.id, member)).collect(),
-            locations: Locations::new(members),
+            locations,
             partitions,
             replicas: partitions.iter().map(|placed| placed.replicas.clone()).collect(),
             counts: members.iter().map(|member| (member.id, 0)).collect(),
             topic_counts: BTreeMap::new(),
             given_bytes: BTreeMap::new(),
+            contents: BTreeMap::new(),
             changed: BTreeSet::new(),
             most,
             stuck: Vec::new(),
         };
-        for placed in partitions {
+        for (index, placed) in partitions.iter().enumerate() {
             for id in &placed.replicas {
+                draft.contents.entry(*id).or_default().add(index, placed.size_bytes);
                 draft.count(placed.topic, *id, 1);
             }
         }
@@ -217,6 +264,10 @@ impl<'a> Draft<'a> {
         self.replicas.get(index).map_or(&[], Vec::as_slice)
     }
 
+    fn size_of(&self, index: usize) -> u64 {
+        self.partitions.get(index).map_or(0, |placed| placed.size_bytes)
+    }
+
     /// Replaces the replica on `from` by one on `to`.
     fn replace(&mut self, index: usize, from: BrokerId, to: BrokerId) {
         let Some(placed) = self.partitions.get(index) else { return };
@@ -224,7 +275,15 @@ impl<'a> Draft<'a> {
         if let Some(replica) = replicas.iter_mut().find(|id| **id == from) {
             *replica = to;
             self.changed.insert(index);
-            *self.given_bytes.entry(to).or_default() += placed.size_bytes;
+            if !placed.replicas.contains(&to) {
+                *self.given_bytes.entry(to).or_default() += placed.size_bytes;
+            }
+            if !placed.replicas.contains(&from) {
+                *self.given_bytes.entry(from).or_default() -= placed.size_bytes;
+            }
+
+            self.contents.entry(from).or_default().remove(index, placed.size_bytes);
+            self.contents.entry(to).or_default().add(index, placed.size_bytes);
             self.count(placed.topic, from, -1);
             self.count(placed.topic, to, 1);
         }
@@ -304,6 +363,10 @@ impl<'a> Draft<'a> {
                 let Some((from, to)) = from.and_then(|from| Some((from, self.taker(index, from)?))) else {
                     break;
                 };
+                // The brokers of the unused racks have no room.
+                if used.contains(&self.locations.rack(to)) {
+                    break;
+                }
                 self.replace(index, from, to);
             }
         }
@@ -315,13 +378,16 @@ impl<'a> Draft<'a> {
         for index in 0..self.partitions.len() {
             while self.is_open(index) {
                 let replicas = self.replicas_of(index);
-                let best = self.locations.moves_to_other_nodes(replicas).min_by_key(|&(from, to)| {
-                    (
-                        self.locations.others_on_node(replicas, from, to),
-                        Reverse(self.count_of(from)),
-                        self.count_of(to),
-                    )
-                });
+                let moves = self.locations.moves_to_other_nodes(replicas);
+                let best = moves.filter(|(_, to)| self.has_room(*to, self.size_of(index))).min_by_key(
+                    |&(from, to)| {
+                        (
+                            self.locations.others_on_node(replicas, from, to),
+                            Reverse(self.count_of(from)),
+                            self.count_of(to),
+                        )
+                    },
+                );
                 let Some((from, to)) = best else { break };
                 self.replace(index, from, to);
             }
@@ -331,27 +397,27 @@ impl<'a> Draft<'a> {
     /// Moves replicas from brokers with many to brokers with few, as long as that makes them more even.
     fn even_replicas(&mut self) {
         // A move may make others possible, so this repeats until a round finds none.
-        while self.even_round() {}
+        while !self.even_round().is_empty() {}
     }
 
-    fn even_round(&mut self) -> bool {
+    fn even_round(&mut self) -> Vec<Step> {
         let mut movable = Movable::new();
-        let mut moved = false;
-        while let Some((index, from, to)) = self.next_even(&mut movable) {
-            self.replace(index, from, to);
-            moved = true;
+        let mut steps = Vec::new();
+        while let Some(step) = self.next_even(&mut movable) {
+            self.replace(step.index, step.from, step.to);
+            steps.push(step);
         }
-        moved
+        steps
     }
 
-    fn next_even(&self, movable: &mut Movable) -> Option<(usize, BrokerId, BrokerId)> {
+    fn next_even(&self, movable: &mut Movable) -> Option<Step> {
         let mut brokers: Vec<(usize, BrokerId)> = self.takers().map(|id| (self.count_of(id), id)).collect();
         brokers.sort_unstable();
         let pairs = brokers.iter().rev().flat_map(|from| brokers.iter().map(move |to| (*from, *to)));
         let mut uneven = pairs.filter(|((many, _), (few, _))| *many >= few + 2);
         uneven.find_map(|((_, from), (_, to))| {
             let movable = movable.entry((from, to)).or_insert_with(|| self.movable(from, to));
-            Some((self.best_to_move(movable, from, to)?, from, to))
+            Some(Step { index: self.best_to_move(movable, from, to)?, from, to })
         })
     }
 
@@ -389,8 +455,12 @@ impl<'a> Draft<'a> {
         None
     }
 
-    /// Whether a replica may move from `from` to `to`: `to` has no replica of the partition, and the partition is spread no worse.
     fn may_move(&self, index: usize, from: BrokerId, to: BrokerId) -> bool {
+        self.has_room(to, self.size_of(index)) && self.is_valid_move(index, from, to)
+    }
+
+    /// Whether a replica may move from `from` to `to`: `to` has no replica of the partition, and the partition is spread no worse.
+    fn is_valid_move(&self, index: usize, from: BrokerId, to: BrokerId) -> bool {
         let replicas = self.replicas_of(index);
         replicas.contains(&from)
             && !replicas.contains(&to)

@@ -16,6 +16,7 @@ fn members(brokers: &[(i32, Option<&str>, BrokerPolicy)]) -> Vec<Member> {
             location: Location::of(rack.unwrap_or(""), ""),
             part: *part,
             room_bytes: u64::MAX,
+            capacity_bytes: 0,
         })
         .collect()
 }
@@ -69,6 +70,102 @@ fn only_substitutes_move_back_and_only_where_there_is_room() {
     let moves = plan(&brokers, &partitions, Goal::Back, 10).moves;
     let targets: Vec<_> = moves.into_iter().map(|one| one.replicas).collect();
     assert_eq!(targets, [[1, 4].map(BrokerId), [3, 1].map(BrokerId)]);
+}
+
+/// One topic for each entry: its replicas, its number of partitions, and their size.
+fn sized(topics: &[(&[i32], i32, u64)]) -> Vec<PartitionAssignment> {
+    let mut all = Vec::new();
+    for (number, (replicas, partitions, size_bytes)) in (0..).zip(topics) {
+        all.extend((0..*partitions).map(|partition| PartitionAssignment {
+            topic: topic(number),
+            partition,
+            replicas: replicas.iter().copied().map(BrokerId).collect(),
+            substitutes: Vec::new(),
+            is_moving: false,
+            size_bytes: *size_bytes,
+        }));
+    }
+    all
+}
+
+fn bytes_on(member: &Member, partitions: &[PartitionAssignment]) -> u64 {
+    partitions
+        .iter()
+        .filter(|placed| placed.replicas.contains(&member.id))
+        .map(|placed| placed.size_bytes)
+        .sum()
+}
+
+/// Gives each broker a disk of 1,000 bytes, of which it may use 900.
+fn measure(members: &mut [Member], partitions: &[PartitionAssignment]) {
+    for member in members {
+        member.capacity_bytes = 1_000;
+        member.room_bytes = 900_u64.saturating_sub(bytes_on(member, partitions));
+    }
+}
+
+/// Rebalances as the controller does, and checks the room at each step. Returns the bytes of each broker, and the number of copies.
+fn rebalance(
+    mut members: Vec<Member>,
+    mut partitions: Vec<PartitionAssignment>,
+    most: usize,
+) -> (Vec<u64>, usize) {
+    let mut copies = 0;
+    for _ in 0..500 {
+        measure(&mut members, &partitions);
+        let next = plan(&members, &partitions, Goal::Spread, most);
+        if next.is_empty() {
+            return (members.iter().map(|member| bytes_on(member, &partitions)).collect(), copies);
+        }
+
+        assert!(next.moves.len() <= most + 1);
+        let after = applied(&partitions, &next);
+        for member in &members {
+            let others =
+                partitions.iter().zip(&after).filter(|(before, _)| !before.replicas.contains(&member.id));
+            let others: Vec<_> = others.map(|(_, after)| after.clone()).collect();
+            assert!(bytes_on(member, &others) <= member.room_bytes, "{member:?}: {next:?}");
+        }
+        copies += next.copies();
+        partitions = after;
+    }
+    panic!("the plans do not terminate");
+}
+
+#[test]
+fn rebalance_leaves_out_and_names_what_does_not_fit() {
+    let partitions = sized(&[(&[1], 2, 400), (&[2], 20, 40)]);
+    let mut brokers = taking(1..=2);
+    measure(&mut brokers, &partitions);
+
+    let plan = plan(&brokers, &partitions, Goal::Spread, usize::MAX);
+    assert_eq!(plan.copies(), 2);
+    assert_eq!(left_out(&brokers, &partitions, &plan, Goal::Spread).len(), 7);
+}
+
+#[test]
+fn new_broker_gets_its_share_of_the_bytes_without_additional_copies() {
+    for most in [1, 3, 100] {
+        let topics = [[(&[1][..], 1, 100); 6], [(&[1][..], 1, 1); 6]].concat();
+        assert_eq!(rebalance(taking(1..=2), sized(&topics), most), (vec![303, 303], 6));
+    }
+}
+
+#[test]
+fn brokers_with_even_counts_exchange_replicas_only_if_their_disks_differ_much() {
+    for most in [1, 100] {
+        let with_large = |size| rebalance(taking(1..=2), sized(&[(&[1], 8, size), (&[2], 8, 10)]), most);
+        assert_eq!(with_large(100), (vec![440, 440], 8));
+        assert_eq!(with_large(15), (vec![120, 80], 0));
+    }
+}
+
+#[test]
+fn broker_without_room_is_relieved_before_it_takes_a_replica_in_exchange() {
+    for most in [1, 100] {
+        let partitions = sized(&[(&[1], 8, 120), (&[2], 8, 10)]);
+        assert_eq!(rebalance(taking(1..=2), partitions, most), (vec![520, 520], 8));
+    }
 }
 
 fn applied(partitions: &[PartitionAssignment], plan: &Plan) -> Vec<PartitionAssignment> {
@@ -188,6 +285,7 @@ fn cluster() -> impl Strategy<Value = (Vec<Member>, Vec<PartitionAssignment>)> {
                 },
                 part,
                 room_bytes: u64::MAX,
+                capacity_bytes: 0,
             });
             let placed = (0..).zip(partitions).map(|(partition, (number, order, factor))| PartitionAssignment {
                 topic: topic(number),
@@ -275,6 +373,17 @@ proptest! {
         let over: usize = before.iter().map(|count| count.saturating_sub(all.div_ceil(brokers))).sum();
         let under: usize = before.iter().map(|count| (all / brokers).saturating_sub(*count)).sum();
         prop_assert!(plan.copies() <= over.max(under), "{} copies for {:?}", plan.copies(), before);
+    }
+
+    #[test]
+    fn plans_with_sizes_terminate_and_fill_no_disk(
+        (members, mut partitions) in cluster(),
+        sizes in prop::collection::vec(prop_oneof![0..10_u64, 0..300_u64], 40),
+        most in 1..50_usize,
+    ) {
+        partitions.iter_mut().zip(sizes).for_each(|(placed, size)| placed.size_bytes = size);
+        let bytes: u64 = members.iter().map(|member| bytes_on(member, &partitions)).sum();
+        prop_assert_eq!(rebalance(members, partitions, most).0.iter().sum::<u64>(), bytes);
     }
 
     #[test]

@@ -8,6 +8,7 @@ pub mod balance;
 pub(super) mod locations;
 pub mod rebalance_preview;
 mod replacement;
+mod space;
 
 use std::sync::Arc;
 use std::time::Duration;

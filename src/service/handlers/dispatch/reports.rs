@@ -4,12 +4,11 @@ use std::sync::LazyLock;
 
 use serde::Serialize;
 
-use crate::broker::controller::rebalance_preview;
 use crate::broker::election::by_logs;
 use crate::broker::{Broker, links};
 use crate::client::reports::{
-    DELETED_TOPICS, HOLES, LINK, LOGS, LOSSES, NODES, PROBLEMS, REBALANCE_PREVIEW, REMOVALS, RESTORED_LOGS,
-    RESTORED_REPLICAS, Report, STATUS, STRAYS, WARNINGS,
+    DELETED_TOPICS, HOLES, LINK, LOGS, LOSSES, NODES, PROBLEMS, REMOVALS, RESTORED_LOGS, RESTORED_REPLICAS,
+    Report, STATUS, STRAYS, WARNINGS,
 };
 use crate::config::key::Kind;
 use crate::config::{ConfigRow, ConfigSource};
@@ -69,11 +68,6 @@ pub static BROKER_REPORTS: LazyLock<Vec<BrokerReport>> = LazyLock::new(|| {
             RESTORED_REPLICAS,
             |broker| broker.restore.report_replicas(),
             "Logs on this broker that elect leaders after a restore of etcd, as JSON; not a setting",
-        ),
-        BrokerReport::new(
-            REBALANCE_PREVIEW,
-            |broker| rebalance_preview::of(&broker.cx),
-            "What a rebalance of the cluster would move now, as JSON; not a setting",
         ),
     ]
 });

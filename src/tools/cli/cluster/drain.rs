@@ -3,10 +3,12 @@
 
 use std::time::Duration;
 
+use super::preview;
 use crate::admin::topic::deleted::{deleted, logs_to_undelete};
 use crate::broker::admin::leaving::{DRAINING, LEAVING};
 use crate::cli::prelude::*;
 use crate::client::admin::configs::Resource;
+use crate::client::reports::{DRAIN_PREVIEW, RebalancePreview};
 use crate::config::ConfigSource;
 use crate::config::value::is_true;
 
@@ -22,7 +24,8 @@ Examples:
   ketcd cluster drain 2 --undo                   # also a restart does not end a drain
   ketcd cluster drain 5 --replicas --wait        # before broker 5 is removed
 
-With --replicas, the controller moves max.moving.partitions partitions at a time, even after this command has ended.")]
+With --replicas, the controller moves max.moving.partitions partitions at a time, even after this command has ended. \
+No disk is filled beyond replica.replacement.disk.percent: the command fails if replicas do not fit.")]
 pub struct DrainArgs {
     /// Id of the broker
     #[arg(value_name = "ID")]
@@ -30,6 +33,9 @@ pub struct DrainArgs {
     /// Also move its replicas to other brokers, to remove the broker
     #[arg(long)]
     replicas: bool,
+    /// With --replicas: only print the planned moves, and each disk before and after them
+    #[arg(long, requires = "replicas", conflicts_with = "wait")]
+    dry_run: bool,
     /// Allow it to take leaderships and replicas again
     #[arg(long, conflicts_with = "replicas")]
     undo: bool,
@@ -54,6 +60,9 @@ struct Drained {
     /// With `--replicas`: the logs of deleted topics that would be lost with this broker, in words. They are no replicas, and do not move.
     #[serde(skip_serializing_if = "Option::is_none")]
     needed_logs: Option<String>,
+    /// With `--replicas`: the moves that were planned when the command began.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    plan: Option<RebalancePreview>,
 }
 
 /// Runs the command.
@@ -67,6 +76,17 @@ pub async fn run(args: DrainArgs) -> Outcome {
             .at(cluster.address())
             .help("list the brokers: ketcd cluster brokers"));
     }
+
+    let report = DRAIN_PREVIEW.name_for(broker);
+    if args.dry_run {
+        let plan = preview::read(&mut cluster, &report).await?;
+        return args.common.output.print(&plan, |format| {
+            copies(&plan) + preview::moves(&plan.moves, format) + preview::disks(&plan, format)
+        });
+    }
+    // Earlier versions have no plan.
+    let plan = if replicas { preview::read(&mut cluster, &report).await.ok() } else { None };
+
     let keys: &[&str] = match (args.undo, replicas) {
         (true, _) => &[DRAINING, LEAVING],
         (false, true) => &[LEAVING],
@@ -74,6 +94,13 @@ pub async fn run(args: DrainArgs) -> Outcome {
     };
     let changes = keys.iter().map(|key| (*key, (!args.undo).then_some("true")));
     cluster.alter_configs(&Resource::Broker(broker), changes).await?;
+    if let Some(plan) = &plan
+        && plan.partitions + plan.partitions_left_out > 0
+        && args.common.output.format != Format::Json
+    {
+        output::messages(&(copies(plan) + preview::disks(plan, args.common.output.format)));
+    }
+
     let mut drained = drain_status(cluster.all_topics().await?, broker, replicas);
     let mut ended = Ok(());
     if args.undo {
@@ -101,6 +128,9 @@ pub async fn run(args: DrainArgs) -> Outcome {
             let held = format!(", has {}", count(drained.replicas, "replica"));
             let held = if replicas { held.as_str() } else { "" };
             progress.show(|| format!("broker {broker} leads {}{held}", count(drained.leaders, "partition")));
+            if plan.is_some() {
+                check_room(&mut cluster, broker).await?;
+            }
             Err(not_drained(&drained, replicas))
         })
         .await;
@@ -109,8 +139,32 @@ pub async fn run(args: DrainArgs) -> Outcome {
         // The first version of ketcd has no such list.
         drained.needed_logs = logs_to_undelete(&deleted(&mut cluster).await.unwrap_or_default(), broker);
     }
+    drained.plan = plan;
     args.common.output.print(&drained, |_| Screen::line(sentence(&drained, replicas)))?;
     ended
+}
+
+fn copies(plan: &RebalancePreview) -> Screen {
+    Screen::line(format!("to be copied: {} ({})", count(plan.copies, "replica"), words::bytes(plan.bytes)))
+}
+
+/// Fails if nothing moves any more, because no disk has room for the remaining replicas.
+async fn check_room(cluster: &mut Cluster, broker: i32) -> Outcome {
+    let Ok(plan) = preview::read(cluster, &DRAIN_PREVIEW.name_for(broker)).await else { return Ok(()) };
+    let Some(first) = plan.left_out.first() else { return Ok(()) };
+    if plan.moving > 0 || plan.partitions > 0 || !plan.unmeasured.is_empty() {
+        return Ok(());
+    }
+
+    let cause = format!(
+        "broker {broker} cannot be emptied: {}, such as {}-{}",
+        preview::no_room(&plan),
+        first.topic,
+        first.partition
+    );
+    Err(Error::failure(cause)
+        .help(format!("{}; the drain then continues", preview::MAKE_ROOM))
+        .help(format!("or give up: ketcd cluster drain {broker} --undo")))
 }
 
 /// Without the dynamic settings, those that the broker has started with apply again.
@@ -148,7 +202,15 @@ fn drain_status(metadata: &MetadataResponse, broker: i32, replicas: bool) -> Dra
     let shared = led.iter().filter(|partition| partition.replica_nodes.len() > 1).count();
     let held = replicas_on(metadata, broker);
     let waiting = if replicas { held } else { shared };
-    Drained { broker, draining: true, leaders: led.len(), replicas: held, waiting, needed_logs: None }
+    Drained {
+        broker,
+        draining: true,
+        leaders: led.len(),
+        replicas: held,
+        waiting,
+        needed_logs: None,
+        plan: None,
+    }
 }
 
 /// The name of a partition that has a replica on the broker, and no leader.

@@ -4,6 +4,7 @@ mod accept_loss;
 mod drain;
 mod elect;
 mod features;
+mod preview;
 mod rebalance;
 pub mod traffic;
 mod unregister;

@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
+use super::preview;
 use crate::broker::controller::balance::REBALANCE;
 use crate::cli::prelude::*;
 use crate::client::admin::configs::Resource;
-use crate::client::reports::{REBALANCE_PREVIEW, RebalancePreview};
+use crate::client::reports::{PlannedDisk, REBALANCE_PREVIEW, RebalancePreview};
+
+const UNEVEN: &str = "the replicas stay uneven for lack of disk space";
 
 /// Options of `ketcd cluster rebalance`.
 #[derive(Debug, clap::Args)]
@@ -16,6 +19,7 @@ Examples:
 
 The controller moves the replicas, even after this command has ended. Limits: max.moving.partitions partitions at a time, \
 and follower.replication.throttled.rate bytes per second to each broker. Both can be changed while replicas move. \
+No disk is filled beyond replica.replacement.disk.percent. \
 auto.replica.rebalance.enable=true starts this automatically when brokers join.")]
 pub struct RebalanceArgs {
     /// Only print the planned moves
@@ -31,21 +35,20 @@ pub struct RebalanceArgs {
 /// Runs the command.
 pub async fn run(args: RebalanceArgs) -> Outcome {
     let mut cluster = connect(&args.common.connect).await?;
-    let before = preview(&mut cluster).await?;
+    let before = preview::read(&mut cluster, REBALANCE_PREVIEW.name).await?;
     if !args.dry_run {
         cluster.alter_configs(&Resource::AllBrokers, [(REBALANCE, Some("true"))]).await?;
     }
     let Some(limit) = args.wait else {
         return args.common.output.print(&before, |format| {
-            let table = Table::new(&["TOPIC", "PARTITION", "FROM", "TO"]);
-            let table = table.rows(&before.moves, |it| json!([it.topic, it.partition, it.from, it.to]));
-            let table = if before.moves.is_empty() { Screen::default() } else { table.render(format) };
-            Screen::line(sentence(&before, args.dry_run)) + table
+            Screen::line(sentence(&before, args.dry_run))
+                + preview::moves(&before.moves, format)
+                + preview::disks(&before, format)
         });
     };
     let mut progress = Progress::default();
     let done = retry(limit, async || {
-        let now = preview(&mut cluster).await?;
+        let now = preview::read(&mut cluster, REBALANCE_PREVIEW.name).await?;
         if !now.asked {
             return Ok(now);
         }
@@ -55,38 +58,39 @@ pub async fn run(args: RebalanceArgs) -> Outcome {
         Err(Error::new(ErrorKind::Temporary, format!("{copies} are still to be copied"))
             .help("the move continues without this command; to check again, repeat the command"))
     });
-    args.common.output.print(&done.await?, |_| Screen::line("replicas and leaders are balanced"))
+    let mut done = done.await?;
+    done.disks = changes_of_disks(&before.disks, &done.disks);
+    let result = if done.partitions_left_out == 0 { "replicas and leaders are balanced" } else { UNEVEN };
+    args.common.output.print(&done, |format| Screen::line(result) + preview::disks(&done, format))
 }
 
-/// The planned moves, as reported by any broker.
-async fn preview(cluster: &mut Cluster) -> Outcome<RebalancePreview> {
-    let mut last = Error::failure("no broker is in the cluster");
-    // A broker reports only its own configuration, and one may be down.
-    for id in cluster.brokers().await? {
-        match asked(cluster, id).await {
-            Ok(preview) => return Ok(preview),
-            Err(error) => last = error,
-        }
-    }
-    Err(last)
-}
-
-async fn asked(cluster: &mut Cluster, id: i32) -> Outcome<RebalancePreview> {
-    let value = cluster.broker(id).await?.broker_config_entry(id, REBALANCE_PREVIEW.name).await?;
-    let preview = value.and_then(|value| REBALANCE_PREVIEW.decode(&value).ok());
-    preview.ok_or_else(|| {
-        Error::failure(format!("broker {id} does not report what would move: it runs another version"))
-    })
+/// What the moves have changed. The used space does not show it yet, because the files of removed replicas stay for a minute.
+fn changes_of_disks(before: &[PlannedDisk], after: &[PlannedDisk]) -> Vec<PlannedDisk> {
+    let change = |first: &PlannedDisk| {
+        let last =
+            after.iter().find(|last| last.broker == first.broker && last.directory == first.directory)?;
+        let after_bytes = (first.before_bytes + last.replica_bytes).saturating_sub(first.replica_bytes);
+        Some(PlannedDisk { after_bytes, ..first.clone() })
+    };
+    before.iter().filter_map(change).collect()
 }
 
 fn sentence(preview: &RebalancePreview, dry_run: bool) -> String {
     let RebalancePreview { partitions, copies, leaders, .. } = preview;
     if *partitions == 0 && *leaders == 0 {
-        return "replicas and leaders are balanced already".to_owned();
+        return if preview.partitions_left_out == 0 {
+            "replicas and leaders are balanced already"
+        } else {
+            UNEVEN
+        }
+        .to_owned();
     }
     let (would, verb) = if dry_run { ("would be ", "would get") } else { ("are ", "get") };
     let mut sentence =
         format!("{} of {} {would}copied", count(*copies, "replica"), count(*partitions, "partition"));
+    if preview.bytes > 0 {
+        sentence += &format!(" ({})", words::bytes(preview.bytes));
+    }
     if *leaders > 0 {
         sentence += &format!(", {} {verb} another preferred leader", count(*leaders, "partition"));
     }

@@ -6,6 +6,7 @@
 //! Brokers that are offline for too long are emptied without a request: see [`super::replacement`]. Those replicas move back by themselves:
 //! see [`crate::controller::substitutes`].
 
+mod next_plan;
 #[cfg(test)]
 mod tests;
 
@@ -16,8 +17,10 @@ use std::time::Duration;
 use ketcd_base::{info, warn};
 use tokio_util::sync::CancellationToken;
 
+use self::next_plan::{NextPlan, Round};
 use super::locations::{Selection, moves_back};
-use super::replacement::{OfflineSince, Space, can_be_replaced};
+use super::replacement::OfflineSince;
+use super::space;
 use crate::broker::admin::Admin;
 use crate::broker::admin::elect_leaders::{ElectionKind, ElectionRequest};
 use crate::broker::admin::leaving::{DRAINING, LEAVING, has_left, is_leaving};
@@ -27,16 +30,15 @@ use crate::broker::election::after_restore::AfterRestore;
 use crate::broker::peers::Peers;
 use crate::client::reports::{Message, Problem, ProblemKind};
 use crate::config::{Balancing, CORDONED_LOG_DIRS};
-use crate::controller::balance::{self, BrokerPolicy, Goal, Member, Move, PartitionAssignment, Plan};
+use crate::controller::balance::{BrokerPolicy, Member, Move, PartitionAssignment};
 use crate::controller::kept_logs;
-use crate::controller::locations::Locations;
 use crate::controller::plan::is_imbalanced;
 use crate::controller::substitutes::{displaced, original_replicas, target_replicas};
 use crate::metadata::MetadataError;
 use crate::metadata::image::{ClusterImage, ConfigEntity, PartitionImage, TopicImage};
 use crate::replication::{election, reassignment};
-use crate::types::BrokerId;
 use crate::types::words::count;
+use crate::types::{BrokerId, task};
 
 /// Cluster-wide configuration key: the controller spreads replicas evenly over all brokers.
 pub const REBALANCE: &str = "ketcd.rebalance";
@@ -53,6 +55,8 @@ const BUSY: Duration = Duration::from_millis(200);
 const SETTLED: Duration = Duration::from_secs(30);
 /// A broker that left is unregistered after this time. One that only restarted is back by then, and stays empty.
 const GONE: Duration = Duration::from_secs(60);
+/// With the default `file.delete.delay.ms`, the space of a removed replica is free after this time.
+const FILES_DELETED: Duration = Duration::from_secs(70);
 /// Time until the next try if reassignments could not begin.
 const REFUSED: Duration = Duration::from_secs(5);
 /// Timeout for starting reassignments.
@@ -77,6 +81,19 @@ struct BalancerState {
     supplied: BTreeSet<BrokerId>,
     absences: OfflineSince,
     moving_back: Selection,
+    /// The number of replicas of each broker in the last round.
+    counts: BTreeMap<BrokerId, usize>,
+    /// When that number has last fallen, if within [`FILES_DELETED`].
+    shrunk_at: BTreeMap<BrokerId, Duration>,
+}
+
+impl BalancerState {
+    fn note_counts(&mut self, counts: &BTreeMap<BrokerId, usize>, now: Duration) {
+        let shrunk = self.counts.iter().filter(|(id, before)| counts.get(id) < Some(before));
+        self.shrunk_at.extend(shrunk.map(|(id, _)| (*id, now)));
+        self.shrunk_at.retain(|_, at| now < *at + FILES_DELETED);
+        self.counts.clone_from(counts);
+    }
 }
 
 /// Runs a round whenever this broker is the controller, until `stop`.
@@ -89,6 +106,8 @@ pub(in crate::broker) async fn run(balancer: Balancer, stop: CancellationToken) 
                 supplied: with_replicas(&balancer.cx, &balancer.cx.image()).into_keys().collect(),
                 absences: OfflineSince::default(),
                 moving_back: Selection::new(moves_back),
+                counts: BTreeMap::new(),
+                shrunk_at: BTreeMap::new(),
             };
             round(&balancer, memory.get_or_insert_with(new)).await
         } else {
@@ -105,6 +124,8 @@ async fn round(balancer: &Balancer, memory: &mut BalancerState) -> (Duration, Op
     let image = balancer.cx.image();
     let keys = balancer.cx.config.balancing(&balancer.cx.dynamic(&image));
     let mut counts = with_replicas(&balancer.cx, &image);
+    memory.note_counts(&counts, balancer.cx.clock.elapsed());
+
     let offline = image.broker_meta.keys().chain(counts.keys()).filter(|id| !image.brokers.contains_key(*id));
     memory.absences.observe(offline.copied(), balancer.cx.clock.elapsed(), keys.replace_after);
     let gone = &memory.absences.gone;
@@ -120,19 +141,16 @@ async fn round(balancer: &Balancer, memory: &mut BalancerState) -> (Duration, Op
         unregister(balancer, left.chain(emptied).collect()).await;
     }
 
-    counts.retain(|id, _| gone.contains(id));
+    counts.retain(|id, _| gone.contains(id) || is_leaving(&image, *id));
     let is_back = may_move_back(&balancer.cx, keys) && memory.moving_back.of(&image).next().is_some();
-    if !keys.is_rebalancing()
-        && !is_back
-        && counts.is_empty()
-        && !marked(&image).any(|id| is_leaving(&image, id))
-    {
+    if !keys.is_rebalancing() && !is_back && counts.is_empty() {
         return (IDLE, None);
     }
-    match move_replicas(balancer, &image, keys, &counts.keys().copied().collect(), is_back).await {
+    let gone = gone.iter().copied().filter(|id| counts.contains_key(id)).collect();
+    let shrinking = memory.shrunk_at.keys().copied().collect();
+    match move_replicas(balancer, &image, &Round { keys, gone, is_back, shrinking }).await {
         Some(pause) => (pause, None),
-        // A plan visits all partitions, and this state may last for days.
-        None => (IDLE.mul_f64(1.0 + image.topics.len() as f64 / TOPICS_PER_IDLE), not_replaced(&counts)),
+        None => (scaled(IDLE, &image), not_replaced(&counts)),
     }
 }
 
@@ -156,7 +174,7 @@ fn not_replaced(gone: &BTreeMap<BrokerId, usize>) -> Option<Problem> {
 
     let problem = Message {
         fact: &format!(
-            "{} cannot be moved off broker {first}, or off another broker that is gone. Either the partition has no leader, or no other \
+            "{} cannot be moved off broker {first}, or off another broker that is gone or leaves. Either the partition has no leader, or no other \
              broker is left or has room (replica.replacement.disk.percent)",
             count(replicas, "replica")
         ),
@@ -190,15 +208,9 @@ async fn rebalance_if_joined(
     supplied.extend(staying());
 }
 
-/// Starts the moves that may start now, those away from `gone` brokers first, then those back from substitutes if `is_back`. Returns the time
-/// until the next round; `None` if nothing moves.
-async fn move_replicas(
-    balancer: &Balancer,
-    image: &ClusterImage,
-    keys: Balancing,
-    gone: &BTreeSet<BrokerId>,
-    is_back: bool,
-) -> Option<Duration> {
+/// Starts the moves that may start now. Returns the time until the next round; `None` if nothing moves.
+async fn move_replicas(balancer: &Balancer, image: &Arc<ClusterImage>, round: &Round) -> Option<Duration> {
+    let Round { keys, gone, .. } = round;
     let leaves = &|id| gone.contains(&id) || is_leaving(image, id);
     let is_settled = balancer.cx.brokers_settled_for() >= SETTLED;
     let given_up = if is_settled { unreachable_additions(image, leaves) } else { Vec::new() };
@@ -210,32 +222,23 @@ async fn move_replicas(
     if free == 0 {
         return Some(BUSY);
     }
-    let mut plan = Plan::default();
-    for (goal, is_due) in [(Goal::Leave, !gone.is_empty()), (Goal::Back, is_back)] {
-        if is_due && plan.is_empty() {
-            let mut members = members(image, gone, leaves);
-            let mut placed = placed(image, leaves);
-            let space = measure(balancer, image, &members, goal, keys.disk_percent_max).await;
-            space.limit(&mut members, &mut placed);
-            plan = balance::plan(&members, &placed, goal, free);
-        }
-    }
-    if plan.is_empty() {
-        let goal = match keys {
-            Balancing { asked: true, .. } => Goal::Spread,
-            Balancing { automatic: true, .. } => Goal::Even,
-            _ => Goal::Leave,
-        };
-        plan = requested_plan(image, goal, free);
-    }
+
+    let described = space::describe(&balancer.peers, image).await;
+    let next = {
+        let image = Arc::clone(image);
+        let round = round.clone();
+        move || round.next_plan(&image, &described, free)
+    };
+    let Ok(NextPlan { plan, is_finished }) = task::spawn_blocking(next).await else { return Some(REFUSED) };
+
     if !plan.moves.is_empty() {
         Some(begin(balancer, image, gone, requests(image, &plan.moves)).await)
     } else if moving > 0 {
-        Some(BUSY)
+        Some(scaled(BUSY, image))
     } else if !plan.leaders.is_empty() {
         Some(begin(balancer, image, gone, requests(image, &plan.leaders)).await)
     } else {
-        if keys.is_rebalancing() {
+        if keys.is_rebalancing() && is_finished {
             finish(balancer, image, keys.asked).await;
         }
         // A leaving broker may have replicas that no other broker can take: see `check_leaving`.
@@ -243,26 +246,9 @@ async fn move_replicas(
     }
 }
 
-/// The free disk space for automatic moves.
-async fn measure(
-    balancer: &Balancer,
-    image: &ClusterImage,
-    members: &[Member],
-    goal: Goal,
-    percent_max: usize,
-) -> Space {
-    let locations = Locations::new(members);
-    let may_move = |state: &PartitionImage| match goal {
-        Goal::Back => moves_back(&locations, state),
-        Goal::Leave | Goal::Even | Goal::Spread => can_be_replaced(members, state),
-    };
-    Space::measure(&balancer.peers, image, may_move, percent_max).await
-}
-
-/// The plan for what an operator has requested.
-pub(super) fn requested_plan(image: &ClusterImage, goal: Goal, most: usize) -> Plan {
-    let leaves = &|id| is_leaving(image, id);
-    balance::plan(&members(image, &BTreeSet::new(), leaves), &placed(image, leaves), goal, most)
+/// A plan visits all partitions, so a state that may last for hours is checked less often in a large cluster.
+fn scaled(pause: Duration, image: &ClusterImage) -> Duration {
+    pause + IDLE.mul_f64(image.topics.len() as f64 / TOPICS_PER_IDLE)
 }
 
 /// Starts or cancels reassignments that were planned in the image `planned`. Returns the time until the next round.
@@ -363,7 +349,7 @@ fn under_way(image: &ClusterImage) -> usize {
 }
 
 /// Whether a broker is registered and can store records: its disks may have failed or be full.
-fn takes_records(image: &ClusterImage, id: BrokerId) -> bool {
+pub(super) fn takes_records(image: &ClusterImage, id: BrokerId) -> bool {
     image.brokers.get(&id).is_some_and(|live| live.takes_records())
 }
 
@@ -414,12 +400,12 @@ pub(in crate::broker) fn members(
             (false, true) => BrokerPolicy::Takes,
             (false, false) => BrokerPolicy::Keeps,
         };
-        Member { id, location: image.location_of(id), part, room_bytes: u64::MAX }
+        Member { id, location: image.location_of(id), part, room_bytes: u64::MAX, capacity_bytes: 0 }
     };
     ids.into_iter().map(member).collect()
 }
 
-fn placed(image: &ClusterImage, leaves: IsLeaving<'_>) -> Vec<PartitionAssignment> {
+pub(super) fn placed(image: &ClusterImage, leaves: IsLeaving<'_>) -> Vec<PartitionAssignment> {
     let place = |(topic, partition, state): (&TopicImage, i32, &PartitionImage)| {
         let replicas = target_replicas(state);
         // If one of the brokers that it waits for leaves too, another target completes the reassignment.

@@ -3,7 +3,9 @@ use uuid::Uuid;
 use super::*;
 use crate::broker::admin::leaving::check_leaving;
 use crate::broker::controller::rebalance_preview::preview;
+use crate::broker::controller::space::Space;
 use crate::client::reports::PlannedMove;
+use crate::controller::balance::{self, Goal, Plan};
 use crate::metadata::image::{BrokerImage, ReplicaEntry, TopicImage};
 use crate::metadata::keys::BrokerMetaValue;
 use crate::types::{BrokerEpoch, TopicId, TopicName};
@@ -143,7 +145,8 @@ fn move_that_waits_for_a_broker_that_leaves_too_gets_another_target() {
         let mut image = image(&[1, 3, 4], &[2], leaving, &[]);
         put(&mut image, stuck.clone());
         assert_eq!((under_way(&image), placed(&image)[0].is_moving), (0, is_moving));
-        let plan = requested_plan(&image, Goal::Leave, 10);
+        let members = super::members(&image, &BTreeSet::new(), &|id| is_leaving(&image, id));
+        let plan = balance::plan(&members, &placed(&image), Goal::Leave, 10);
         let targets: Vec<_> = plan.moves.iter().map(|one| one.replicas.clone()).collect();
         assert_eq!(targets, if is_moving { vec![] } else { vec![ids(&[4, 3])] });
     }
@@ -172,9 +175,12 @@ fn long_outlook_lists_as_many_moves_as_fit_in_a_string() {
         copies: 1,
     };
     let plan = Plan { moves: vec![one; 5_000], ..Plan::default() };
-    let summary = preview(&image, &plan, true);
-    assert_eq!((summary.asked, summary.partitions, summary.copies), (true, 5_000, 5_000));
-    assert_eq!(summary.moves[0], PlannedMove { topic: "t".into(), partition: 0, from: vec![1], to: vec![2] });
+    let summary = preview(&image, &Space::new(&image, &Vec::new(), 90), &plan, &plan.moves);
+    assert_eq!((summary.partitions_left_out, summary.partitions, summary.copies), (5_000, 5_000, 5_000));
+    assert_eq!(
+        summary.moves[0],
+        PlannedMove { topic: "t".into(), partition: 0, from: vec![1], to: vec![2], bytes: 0 }
+    );
     let length = serde_json::to_string(&summary).unwrap().len();
     assert!((20_000..32_767).contains(&length), "{length}");
 }

@@ -1,0 +1,78 @@
+//! Reads and prints what a rebalance or a drain would move.
+
+use crate::cli::prelude::*;
+use crate::client::reports::{PlannedMove, REBALANCE_PREVIEW, RebalancePreview};
+
+pub(super) const MAKE_ROOM: &str = "add a broker or disk space, or raise replica.replacement.disk.percent";
+
+/// The planned moves, as reported by any broker.
+pub(super) async fn read(cluster: &mut Cluster, report: &str) -> Outcome<RebalancePreview> {
+    let mut last = Error::failure("no broker is in the cluster");
+    // A broker reports only its own configuration, and one may be down.
+    for id in cluster.brokers().await? {
+        match read_from(cluster, id, report).await {
+            Ok(preview) => return Ok(preview),
+            Err(error) => last = error,
+        }
+    }
+    Err(last)
+}
+
+async fn read_from(cluster: &mut Cluster, id: i32, report: &str) -> Outcome<RebalancePreview> {
+    let value = cluster.broker(id).await?.broker_config_entry(id, report).await?;
+    let preview = value.and_then(|value| REBALANCE_PREVIEW.decode(&value).ok());
+    preview.ok_or_else(|| {
+        Error::failure(format!("broker {id} does not report what would move: it runs another version"))
+    })
+}
+
+pub(super) fn moves(moves: &[PlannedMove], format: Format) -> Screen {
+    if moves.is_empty() {
+        return Screen::default();
+    }
+    let table = Table::new(&["TOPIC", "PARTITION", "FROM", "TO", "SIZE"]);
+    table
+        .rows(moves, |it| json!([it.topic, it.partition, it.from, it.to, words::bytes(it.bytes)]))
+        .render(format)
+}
+
+/// Each disk before and after the moves, and what does not fit. `-o plain` has only one table, so it gets nothing.
+pub(super) fn disks(preview: &RebalancePreview, format: Format) -> Screen {
+    let mut screen = Screen::default();
+    if format == Format::Plain {
+        return screen;
+    }
+
+    if !preview.disks.is_empty() {
+        let table =
+            Table::new(&["BROKER", "DIRECTORY", "SIZE", "BEFORE", "AFTER"]).rows(&preview.disks, |it| {
+                let used = |bytes| {
+                    format!(
+                        "{} ({:.0}%)",
+                        words::bytes(bytes),
+                        100.0 * bytes as f64 / it.total_bytes.max(1) as f64
+                    )
+                };
+                json!([
+                    it.broker,
+                    it.directory,
+                    words::bytes(it.total_bytes),
+                    used(it.before_bytes),
+                    used(it.after_bytes)
+                ])
+            });
+        screen = screen.and("") + table.render(format);
+    }
+    for id in &preview.unmeasured {
+        screen.push(format!("broker {id} does not describe its disks: it gets no replicas, and the partitions that it leads wait"));
+    }
+    if preview.partitions_left_out > 0 {
+        screen = screen.and("").and(format!("{}: {MAKE_ROOM}", no_room(preview)))
+            + moves(&preview.left_out, format);
+    }
+    screen
+}
+
+pub(super) fn no_room(preview: &RebalancePreview) -> String {
+    format!("no disk has room for {}", count(preview.partitions_left_out, "partition"))
+}
