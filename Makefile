@@ -154,9 +154,10 @@ torture: build-needs etcd
 hostile: build-needs
 	KETCD_TEST_LONG=1 $(CARGO) test --locked --release -p ketcd --test integration -- --nocapture --skip broker:: hostile::
 
-# Count bytes read, syncs, heap and page tables at TIMES=n (5) times the sizes of `make test-all`; ONLY=module chooses tests, BROKER=path a program.
+# Count the costs of large logs and many clients at TIMES=n (5) times the sizes of `make test-all`, with MINUTES=n (60) of clients that come and go.
+# ONLY=module chooses tests, BROKER=path a program.
 scale: $(if $(BROKER),build-needs,build) etcd
-	KETCD_SCALE=$(or $(TIMES),5) KETCD_BENCH_BROKER=$(abspath $(or $(BROKER),target/release/ketcd)) \
+	KETCD_CHURN_MINUTES=$(or $(MINUTES),60) KETCD_SCALE=$(or $(TIMES),5) KETCD_BENCH_BROKER=$(abspath $(or $(BROKER),target/release/ketcd)) \
 	$(CARGO) test --locked --test system -- --nocapture --test-threads=1 --skip cluster:: scale::$(ONLY)
 
 # Test the page in Chromium with 10,000 topics, and measure its cost; KETCD_BLESS=1 writes the README's picture.

@@ -4,18 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use harness::groups::{self, commit, group, passes};
 use harness::measure::{Measurement, create, ms, start_broker};
 use harness::{Broker, TIMEOUT};
-use ketcd::client::BrokerConn;
-use ketcd::client::messages::offset_commit_request::{
-    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
+use ketcd::client::messages::OffsetFetchRequest;
 use ketcd::client::messages::offset_fetch_request::OffsetFetchRequestGroup;
-use ketcd::client::messages::{OffsetCommitRequest, OffsetFetchRequest};
 use ketcd::types::Clock;
 
 use crate::PARTITIONS;
-use crate::wire::{self, group, passes, text, topic};
 
 const CONNECTIONS: usize = 64;
 const RUN_TIME: Duration = Duration::from_secs(5);
@@ -69,8 +65,8 @@ pub async fn load(clock: &Clock) -> Measurement {
     let data = tempfile::tempdir().unwrap();
     let mut broker = start_broker(data.path(), &[]);
     let mut peer = broker.peer().await;
-    create(&mut peer, wire::TOPIC, PARTITIONS).await;
-    wire::find_coordinator(&mut peer).await;
+    create(&mut peer, groups::TOPIC, PARTITIONS).await;
+    groups::find_coordinator(&mut peer).await;
     for round in 0..ROUNDS {
         commit(&mut peer, "load", 0..PARTITIONS, round).await;
     }
@@ -87,29 +83,6 @@ pub async fn load(clock: &Clock) -> Measurement {
         broker.stop();
     }
     Measurement { name: "1,000,000 commits loaded after a restart, first answer", unit: "ms", runs }
-}
-
-async fn commit(peer: &mut BrokerConn, name: &str, partitions: std::ops::Range<i32>, offset: i64) {
-    let partitions = partitions.map(|index| {
-        OffsetCommitRequestPartition::default()
-            .with_partition_index(index)
-            .with_committed_offset(offset)
-            .with_committed_metadata(Some(text("")))
-    });
-    let topic = OffsetCommitRequestTopic::default().with_name(topic()).with_partitions(partitions.collect());
-    let request = OffsetCommitRequest::default()
-        .with_group_id(group(name))
-        .with_generation_id_or_member_epoch(-1)
-        .with_topics(vec![topic]);
-    loop {
-        let response = peer.call_within(&request, 8, TIMEOUT).await.expect("an answer");
-        let mut codes = response.topics.iter().flat_map(|topic| &topic.partitions).map(|p| p.error_code);
-        match codes.find(|code| *code != 0) {
-            None => return,
-            Some(code) => assert!(passes(code), "commit: error {code}"),
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
 }
 
 /// Whether the broker returns the offsets of the last round.

@@ -5,11 +5,9 @@
 
 #![allow(clippy::expect_used, clippy::unwrap_used)]
 
-mod classic;
 mod commits;
-mod consumer;
-mod wire;
 
+use harness::groups::{self, classic, consumer};
 use harness::measure::{Measurement, start_broker};
 use ketcd::types::Clock;
 
@@ -31,12 +29,12 @@ fn main() {
             .print();
         let data = tempfile::tempdir().unwrap();
         let mut broker = start_broker(data.path(), &[]);
-        harness::measure::create(&mut broker.peer().await, wire::TOPIC, PARTITIONS).await;
-        wire::find_coordinator(&mut broker.peer().await).await;
+        harness::measure::create(&mut broker.peer().await, groups::TOPIC, PARTITIONS).await;
+        groups::find_coordinator(&mut broker.peer().await).await;
         let mut start = Vec::new();
         let mut leave = Vec::new();
         for run in 0..RUNS {
-            let marks = classic::start_and_leave(&broker, &clock, &format!("classic-{run}")).await;
+            let marks = classic::start_and_leave(&broker, &clock, &format!("classic-{run}"), MEMBERS).await;
             start.push(marks.start_ms);
             leave.push(marks.leave_ms);
         }
@@ -47,7 +45,9 @@ fn main() {
         let mut start = Vec::new();
         let mut leave = Vec::new();
         for run in 0..RUNS {
-            let marks = consumer::start_and_leave(&broker, &clock, &format!("consumer-{run}")).await;
+            let marks =
+                consumer::start_and_leave(&broker, &clock, &format!("consumer-{run}"), MEMBERS, PARTITIONS)
+                    .await;
             start.push(marks.start_ms);
             leave.push(marks.leave_ms);
         }
@@ -79,10 +79,4 @@ fn main() {
         broker.stop();
         commits::load(&clock).await.print();
     });
-}
-
-/// How long a group took to settle.
-pub struct RebalanceTimes {
-    pub start_ms: f64,
-    pub leave_ms: f64,
 }

@@ -38,7 +38,16 @@ impl Cluster {
                     let controller = controller.first().to_string();
                     Broker::kafka(
                         &data,
-                        &["--node", id, "--controller", &controller, "--set", DELETE_AT_ONCE],
+                        &[
+                            "--node",
+                            id,
+                            "--controller",
+                            &controller,
+                            "--set",
+                            DELETE_AT_ONCE,
+                            "--set",
+                            "transaction.state.log.replication.factor=3",
+                        ],
                     )
                 }
             };

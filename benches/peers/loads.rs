@@ -256,6 +256,7 @@ impl Load {
         if matches!(self.output, Output::Latency(_)) {
             machine::wait_for_disk(data);
         }
+        let from_disks = cpu::bytes_from_disks();
         let (done, cpu_seconds) = cpu::of_others(data, || self.client.run(address, self.seconds));
         let figure = |what: &str, unit, value| Figure::new(&format!("{}: {what}", self.title), unit, value);
         let field =
@@ -264,6 +265,7 @@ impl Load {
             Output::Bytes => vec![
                 figure("throughput", "MB/s", done.gigabytes * 1000.0 / done.seconds),
                 figure("CPU", "CPU-s/GB", cpu_seconds / done.gigabytes),
+                figure("read from the disk", "MB", (cpu::bytes_from_disks() - from_disks) as f64 / 1e6),
             ],
             Output::Requests => vec![figure("requests", "per CPU-s", field("/requests") / cpu_seconds)],
             Output::Latency(name) => ["p50", "p99"]
@@ -382,7 +384,7 @@ fn java(arguments: &str) -> Command {
 }
 
 /// Runs a client to its end.
-fn output(command: &mut Command) -> String {
+pub fn output(command: &mut Command) -> String {
     let output = command.stderr(Stdio::piped()).output().expect("run `make peers` first");
     let [stdout, stderr] =
         [output.stdout, output.stderr].map(|text| String::from_utf8_lossy(&text).into_owned());

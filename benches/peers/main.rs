@@ -23,6 +23,7 @@ mod loads;
 mod machine;
 mod share;
 mod table;
+mod wide_transactions;
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -149,6 +150,11 @@ fn main() {
                 &folder,
                 &mut table,
             );
+        }
+        if is_chosen(wide_transactions::NAME) {
+            for &subject in &order {
+                wide_transactions::measure(subject, directory().path(), &tls, &mut table);
+            }
         }
         for load in behind::ALL.into_iter().filter(|load| is_chosen(load.name)) {
             load.measure_loop(directory().path(), &mut table);

@@ -1,6 +1,8 @@
 //! The heap and the page tables.
 
+use harness::client::{build, now_ms};
 use harness::eventually;
+use ketcd::protocol::records::BatchBuilder;
 
 use super::node::{INDEX_EACH_BATCH, LARGE_RECORD, Node};
 use super::run::{at_two_sizes, extrapolate};
@@ -115,5 +117,43 @@ fn page_tables_of_what_was_read_are_freed() {
 
         let bytes = extrapolate(growth, OTHER_PAGE_TABLES, run.size * MIB, reference::BYTES);
         run.print_reference(&format!("{} MiB after all was read", bytes / MIB));
+    });
+}
+
+#[test]
+fn short_lived_producers_take_little_memory_and_are_counted() {
+    const PARTITIONS: usize = 30;
+    const STATE_BYTES: usize = 200;
+    /// An eighth of the memory of a [`Node`].
+    const WARNING_BYTES: usize = 32 * MIB;
+
+    at_two_sizes(600, "producers on 30 partitions", async |run| {
+        let node = Node::start(run, &["producer.id.expiration.check.interval.ms=100"]);
+        let mut topic = node.create("short", PARTITIONS, 1, &[]).await;
+        topic.append(100).await;
+        let baseline = Baseline::take(&node, HEAP);
+
+        let mut peer = node.broker.peer().await;
+        let mut request = topic.next_produce();
+        for id in 0..run.size {
+            let batch = build(BatchBuilder::new().producer(id as i64, 0, 0), &[(now_ms(), "v")]);
+            request.topic_data[0]
+                .partition_data
+                .iter_mut()
+                .for_each(|data| data.records = Some(batch.clone()));
+            peer.call_at(&request, 12).await.unwrap();
+        }
+
+        let states = run.size * PARTITIONS;
+        let heap = baseline.lasting_growth(&node, states * STATE_BYTES, async || {}).await;
+        run.count("bytes of a producer in a partition", heap / states, STATE_BYTES);
+
+        let metric = |name| node.broker.metric(name) as usize;
+        assert_eq!(metric("ketcd_log_producer_states"), states);
+        let is_much = node.has_memory_limit() && metric("ketcd_log_producer_state_bytes") > WARNING_BYTES;
+        assert_eq!(metric("ketcd_warnings{kind=\"producers_many\"}"), usize::from(is_much));
+
+        node.broker.run(&["config", "set", "producer.id.expiration.ms=1"]).ok();
+        eventually("all have expired", async || metric("ketcd_log_producer_state_bytes") == 0).await;
     });
 }

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use harness::client::{UniformTopic, create_topic};
 use harness::disk::files_below;
 use harness::slow_volume::SlowVolume;
-use harness::{Broker, ControlGroup, directory, eventually, eventually_blocking, measure, page_cache};
+use harness::{Broker, ControlGroup, directory, eventually, eventually_blocking, page_cache};
 use kafka_protocol::protocol::Request;
 use ketcd::client::encode_frame;
 
@@ -25,31 +25,25 @@ const MEMORY_BYTES: usize = 256 * MIB;
 const TIME_ENTRY_BYTES: usize = 12;
 /// Housekeeping makes this call in each round, and waits a second between rounds.
 const CANARY_SYNC: &str = "sync /ketcd-canary";
-const SETTINGS: [&str; 5] = [
+const SETTINGS: [&str; 3] = [
     // The scrub reads everything on purpose.
     "log.scrub.interval.ms=0",
     // Each thread has memory of its own, so counts would depend on the cores of the machine.
-    "data.threads=2",
     "storage.threads=4",
-    "offsets.topic.replication.factor=1",
     "offsets.topic.num.partitions=1",
 ];
 
 pub struct Node {
     pub broker: Broker,
     pub volume: SlowVolume,
-    _group: Option<ControlGroup>,
+    group: Option<ControlGroup>,
 }
 
 impl Node {
     /// Starts broker 1, unless the settings name another id.
     pub fn start(run: &Run, settings: &[&str]) -> Self {
         let data = directory();
-        let settings = [&["node.id=1"], &SETTINGS[..], settings].concat();
-        let mut broker = Broker::on_etcd(data.path(), &run.etcd.endpoint(), &settings).owning(data);
-        broker.set_program(measure::program());
-        // Otherwise free memory would count as heap until its thread works again.
-        broker.set_environment("MIMALLOC_PURGE_DELAY", "0");
+        let mut broker = run.broker_in(data.path(), 1, &[&SETTINGS, settings].concat()).owning(data);
 
         let volume = SlowVolume::of(&mut broker);
         let group = ControlGroup::new(MEMORY_BYTES);
@@ -57,7 +51,7 @@ impl Node {
             Some(group) => broker = group.limit(broker),
             None => println!("    this machine allows no memory limit"),
         }
-        Self { broker: broker.started(), volume, _group: group }
+        Self { broker: broker.started(), volume, group }
     }
 
     pub async fn create(
@@ -76,6 +70,10 @@ impl Node {
     pub async fn create_rolling(&self, name: &str, partitions: usize, entries: usize) -> UniformTopic {
         let index_bytes = (entries * TIME_ENTRY_BYTES).to_string();
         self.create(name, partitions, 1, &[INDEX_EACH_BATCH, ("segment.index.bytes", &index_bytes)]).await
+    }
+
+    pub const fn has_memory_limit(&self) -> bool {
+        self.group.is_some()
     }
 
     pub fn stop(&mut self) {

@@ -120,6 +120,8 @@ impl Broker {
             format!("admin.listen={host}:{}", port + 100),
             format!("log.dirs={}", data.display()),
             format!("etcd.endpoints={etcd}"),
+            // The disk of the machine may be nearly full.
+            "replica.replacement.disk.percent=100".to_owned(),
         ]);
         let mut broker = broker.with_long_limits();
         broker.add_settings(settings);

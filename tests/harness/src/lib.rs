@@ -27,6 +27,7 @@ pub mod connect;
 mod control_group;
 pub mod disk;
 pub mod etcd;
+pub mod groups;
 mod java;
 pub mod links;
 pub mod load;

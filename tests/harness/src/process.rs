@@ -1,5 +1,6 @@
 //! Programs that tests start: their output, their signals and their use of the machine.
 
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::io::{BufRead as _, BufReader, Read};
 use std::path::{Path, PathBuf};
@@ -254,6 +255,19 @@ impl Process {
     fn threads(&self) -> impl Iterator<Item = PathBuf> {
         let threads = std::fs::read_dir(format!("/proc/{}/task", self.pid())).expect("the process runs");
         threads.flatten().map(|thread| thread.path())
+    }
+
+    /// The processor time of each of its threads, by their id and name.
+    pub fn cpu_times_of_threads(&self) -> BTreeMap<String, Duration> {
+        let of_thread = |thread: PathBuf| {
+            let read = |file| std::fs::read_to_string(thread.join(file)).ok();
+            let nanoseconds = read("schedstat")?.split(' ').next()?.parse().ok()?;
+            Some((
+                format!("{} {}", thread.file_name()?.display(), read("comm")?.trim()),
+                Duration::from_nanos(nanoseconds),
+            ))
+        };
+        self.threads().filter_map(of_thread).collect()
     }
 
     /// The processor time of all its threads, also of those that have ended, to 10 ms.

@@ -1,12 +1,10 @@
-//! KIP-848: a hundred connections send heartbeats as clients do: at once if there is something to acknowledge, otherwise at the
+//! KIP-848: many connections send heartbeats as clients do: at once if there is something to acknowledge, otherwise at the
 //! interval that the broker returns.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use harness::measure::ms;
-use harness::{Broker, TIMEOUT};
 use ketcd::client::BrokerConn;
 use ketcd::client::messages::ConsumerGroupHeartbeatRequest;
 use ketcd::client::messages::consumer_group_heartbeat_request::TopicPartitions;
@@ -14,31 +12,38 @@ use ketcd::types::{Clock, random};
 use tokio::sync::{Barrier, mpsc, watch};
 use uuid::Uuid;
 
-use crate::wire::{group, passes, text, topic};
-use crate::{MEMBERS, PARTITIONS, RebalanceTimes};
+use super::{RebalanceTimes, group, passes, text, topic};
+use crate::measure::ms;
+use crate::{Broker, TIMEOUT};
 
 type Owned = BTreeSet<(Uuid, i32)>;
 
-pub async fn start_and_leave(broker: &Broker, clock: &Clock, name: &str) -> RebalanceTimes {
-    let (owned_sender, mut owned_counts) = mpsc::channel(MEMBERS);
+pub async fn start_and_leave(
+    broker: &Broker,
+    clock: &Clock,
+    name: &str,
+    count: usize,
+    partitions: i32,
+) -> RebalanceTimes {
+    let (owned_sender, mut owned_counts) = mpsc::channel(count);
     let (leave, leave_requested) = watch::channel(false);
-    let ready = Arc::new(Barrier::new(MEMBERS + 1));
+    let ready = Arc::new(Barrier::new(count + 1));
     let mut members = Vec::new();
-    for place in 0..MEMBERS {
+    for place in 0..count {
         let peer = broker.peer().await;
         let id = random::uuid().to_string();
         let member = Member { peer, group: name.to_owned(), id, epoch: 0, owned: Owned::new(), place };
         let leaves = (place == 0).then(|| leave_requested.clone());
         members.push(tokio::spawn(member.run(Arc::clone(&ready), owned_sender.clone(), leaves)));
     }
-    let mut owned = vec![0; MEMBERS];
+    let mut owned = vec![0; count];
     ready.wait().await;
     let begun = clock.elapsed();
-    until_even(&mut owned_counts, &mut owned, MEMBERS).await;
+    until_even(&mut owned_counts, &mut owned, partitions, count).await;
     let start_ms = ms(clock.elapsed() - begun);
     let begun = clock.elapsed();
     leave.send_replace(true);
-    until_even(&mut owned_counts, &mut owned, MEMBERS - 1).await;
+    until_even(&mut owned_counts, &mut owned, partitions, count - 1).await;
     let leave_ms = ms(clock.elapsed() - begun);
     for member in members {
         member.abort();
@@ -47,8 +52,13 @@ pub async fn start_and_leave(broker: &Broker, clock: &Clock, name: &str) -> Reba
 }
 
 /// Waits until every partition has an owner and no member owns more than its share.
-async fn until_even(owned_counts: &mut mpsc::Receiver<(usize, usize)>, owned: &mut [usize], members: usize) {
-    let partitions = usize::try_from(PARTITIONS).expect("positive");
+async fn until_even(
+    owned_counts: &mut mpsc::Receiver<(usize, usize)>,
+    owned: &mut [usize],
+    partitions: i32,
+    members: usize,
+) {
+    let partitions = usize::try_from(partitions).expect("positive");
     let most = partitions.div_ceil(members);
     loop {
         let (place, count) = owned_counts.recv().await.expect("members live");
@@ -83,7 +93,7 @@ impl Member {
                 continue;
             }
             match &leaves {
-                None => tokio::time::sleep(pause).await,
+                None => crate::pause(pause).await,
                 Some(leave) => {
                     let mut leave = leave.clone();
                     let requested = tokio::time::timeout(pause, leave.wait_for(|leave| *leave)).await.is_ok();
@@ -131,7 +141,7 @@ impl Member {
                 .collect();
             *acknowledge = assigned != self.owned;
             self.owned = assigned;
-            owned_counts.send((self.place, self.owned.len())).await.expect("the bench receives");
+            owned_counts.send((self.place, self.owned.len())).await.expect("the caller receives");
         }
         Duration::from_millis(u64::try_from(response.heartbeat_interval_ms).unwrap_or_default())
     }
@@ -155,6 +165,6 @@ impl Member {
             .with_member_epoch(-1)
             .with_subscribed_topic_names(None);
         self.peer.call_within(&request, 1, TIMEOUT).await.expect("an answer");
-        owned_counts.send((self.place, 0)).await.expect("the bench receives");
+        owned_counts.send((self.place, 0)).await.expect("the caller receives");
     }
 }

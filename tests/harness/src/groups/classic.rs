@@ -1,11 +1,9 @@
-//! The classic protocol: a hundred connections join a group, one assigns the partitions, one leaves.
+//! The classic protocol: many connections join a group, one assigns the partitions, one leaves.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use harness::measure::{ms, start_broker};
-use harness::{Broker, TIMEOUT};
 use ketcd::client::messages::join_group_request::JoinGroupRequestProtocol;
 use ketcd::client::messages::leave_group_request::MemberIdentity;
 use ketcd::client::messages::sync_group_request::SyncGroupRequestAssignment;
@@ -16,20 +14,21 @@ use ketcd::client::{BrokerConn, StrBytes};
 use ketcd::types::Clock;
 use tokio::sync::{Barrier, mpsc, watch};
 
-use crate::wire::{find_coordinator, group, passes, text};
-use crate::{MEMBERS, RebalanceTimes};
+use super::{RebalanceTimes, find_coordinator, group, passes, text};
+use crate::measure::{ms, start_broker};
+use crate::{Broker, TIMEOUT};
 
 const MEMBER_ID_REQUIRED: i16 = 79;
 const REBALANCE_IN_PROGRESS: i16 = 27;
 /// Clients use seconds. The short interval measures the broker instead of the wait of its clients.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(50);
 
-pub async fn start_and_leave(broker: &Broker, clock: &Clock, name: &str) -> RebalanceTimes {
-    let (synced, mut settled) = mpsc::channel(MEMBERS);
+pub async fn start_and_leave(broker: &Broker, clock: &Clock, name: &str, count: usize) -> RebalanceTimes {
+    let (synced, mut settled) = mpsc::channel(count);
     let (leave, leave_requested) = watch::channel(false);
-    let ready = Arc::new(Barrier::new(MEMBERS + 1));
+    let ready = Arc::new(Barrier::new(count + 1));
     let mut members = Vec::new();
-    for place in 0..MEMBERS {
+    for place in 0..count {
         let peer = broker.peer().await;
         let member = Member { peer, group: name.to_owned(), id: StrBytes::default() };
         let leaves = (place == 0).then(|| leave_requested.clone());
@@ -37,11 +36,11 @@ pub async fn start_and_leave(broker: &Broker, clock: &Clock, name: &str) -> Reba
     }
     ready.wait().await;
     let begun = clock.elapsed();
-    until_synced(&mut settled, MEMBERS).await;
+    until_synced(&mut settled, count).await;
     let start_ms = ms(clock.elapsed() - begun);
     let begun = clock.elapsed();
     leave.send_replace(true);
-    until_synced(&mut settled, MEMBERS - 1).await;
+    until_synced(&mut settled, count - 1).await;
     let leave_ms = ms(clock.elapsed() - begun);
     for member in members {
         member.abort();
@@ -51,7 +50,7 @@ pub async fn start_and_leave(broker: &Broker, clock: &Clock, name: &str) -> Reba
 
 /// Time from a consumer's first request to its assignment, on a new broker that still has to create `__consumer_offsets`.
 pub async fn lone(clock: &Clock) -> f64 {
-    let data = tempfile::tempdir().expect("a directory");
+    let data = crate::directory();
     let mut broker = start_broker(data.path(), &[]);
     let begun = clock.elapsed();
     let mut peer = broker.peer().await;
@@ -99,9 +98,9 @@ impl Member {
             if !self.sync(&joined).await {
                 continue;
             }
-            synced.send(joined.generation_id).await.expect("the bench receives");
+            synced.send(joined.generation_id).await.expect("the caller receives");
             while self.heartbeat(joined.generation_id).await {
-                tokio::time::sleep(HEARTBEAT_INTERVAL).await;
+                crate::pause(HEARTBEAT_INTERVAL).await;
                 if leaves.as_ref().is_some_and(|leave| *leave.borrow()) {
                     return self.leave().await;
                 }
@@ -130,7 +129,7 @@ impl Member {
                 MEMBER_ID_REQUIRED => self.id = joined.member_id,
                 error => {
                     assert!(passes(error), "join: error {error}");
-                    tokio::time::sleep(Duration::from_millis(20)).await;
+                    crate::pause(Duration::from_millis(20)).await;
                 }
             }
         }
