@@ -283,7 +283,7 @@ impl Client {
             Self::Perf(arguments) => {
                 let duration = format!("{seconds}s");
                 let output =
-                    output(Command::new(env!("CARGO_BIN_EXE_ketcd")).arg("perf").args(arguments).args([
+                    output(Command::new(harness::program::path()).arg("perf").args(arguments).args([
                         "-b",
                         address,
                         "-o",
@@ -299,7 +299,7 @@ impl Client {
             }
             Self::Beside(other) => {
                 let duration = format!("{}s", seconds + 1);
-                let mut producer = Command::new(env!("CARGO_BIN_EXE_ketcd"))
+                let mut producer = Command::new(harness::program::path())
                     .args(["perf", "produce", "--topic", "large", "-b", address, "--duration", &duration])
                     .args(*other)
                     .stdout(Stdio::null())
@@ -359,7 +359,7 @@ impl Done {
 
 /// Runs a command of ketcd to its end, and returns its output.
 pub fn ketcd(arguments: &str) -> String {
-    output(Command::new(env!("CARGO_BIN_EXE_ketcd")).args(arguments.split_whitespace()))
+    output(Command::new(harness::program::path()).args(arguments.split_whitespace()))
 }
 
 /// Runs `librdkafka.py`, and returns the seconds that it has measured.

@@ -255,7 +255,7 @@ fn restart(broker: &mut Broker, data: &Path, connect: &str) {
     broker.stop();
     evict(data);
     broker.start();
-    let mut describe = Command::new(env!("CARGO_BIN_EXE_ketcd"));
+    let mut describe = Command::new(harness::program::path());
     describe.args(["topic", "describe", TOPIC]).args(connect.split_whitespace());
     // Kafka responds before it leads all of its partitions.
     eventually_blocking("all partitions have offsets", || {
