@@ -57,7 +57,13 @@ fn tls_clients_connect_at_once_after_a_restart() {
 
         let port = Ports::reserve();
         let address = port.address();
-        let mut broker = run.broker(1, &[&format!("ssl.keystore.location={}", identity.display())]);
+        let mut broker = run.broker(
+            1,
+            &[
+                &format!("ssl.keystore.location={}", identity.display()),
+                "max.connections.per.ip.overrides=127.0.0.1:1000000",
+            ],
+        );
         assert!(broker.stop().success());
         broker.add_settings(&[format!("listeners=PLAINTEXT://{},SSL://{address}", broker.bootstrap())]);
         broker.start();

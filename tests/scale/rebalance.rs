@@ -1,13 +1,14 @@
 //! Rebalances and drains on disks that are nearly full.
 
+use std::path::Path;
+
 use harness::client::{self, UniformTopic, assigned_topic};
 use harness::disk::MemoryDisk;
-use harness::{Broker, eventually, skip};
+use harness::{eventually, skip};
 
 use super::MIB;
 use super::run::{at_two_sizes, joined};
 
-const DISK_BYTES: usize = 200 * MIB;
 const PERCENT_MAX: usize = 60;
 
 async fn fill(addresses: &[String], id: i32, name: &str, partitions: usize, bytes: usize) {
@@ -16,9 +17,9 @@ async fn fill(addresses: &[String], id: i32, name: &str, partitions: usize, byte
     topic.append_bytes(bytes / partitions).await;
 }
 
-/// Counts the records alone: an active segment also has a little space ahead of them.
-fn used_percent(broker: &Broker) -> usize {
-    broker.metric("ketcd_log_size_bytes") as usize * 100 / DISK_BYTES
+fn used_percent(disk: &Path) -> usize {
+    let space = rustix::fs::statvfs(disk).unwrap();
+    (100 - space.f_bavail * 100 / space.f_blocks) as usize
 }
 
 #[test]
@@ -29,7 +30,6 @@ fn rebalance_and_drain_fill_no_disk() {
         };
         let settings = [
             &format!("replica.replacement.disk.percent={PERCENT_MAX}"),
-            "log.segment.bytes=1048576",
             "delete.undo.ms=0",
             "log.segment.delete.delay.ms=0",
         ];
@@ -47,7 +47,7 @@ fn rebalance_and_drain_fill_no_disk() {
         let drain = ["cluster", "drain", "2", "--replicas", "--wait"];
         let failed = brokers[0].run(&drain);
         assert!(failed.code == 1 && failed.stderr.contains("such as small-"), "{}", failed.stderr);
-        run.count("percent of the fuller disk", used_percent(&brokers[0]), PERCENT_MAX);
+        run.count("percent of the fuller disk", used_percent(first.path()), PERCENT_MAX);
         eventually("health names the drain", async || brokers[0].run(&["cluster", "health"]).code != 0).await;
 
         brokers[0].run(&["topic", "delete", "large", "--yes"]).ok();

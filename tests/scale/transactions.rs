@@ -95,7 +95,7 @@ fn requests_between_brokers_do_not_grow_with_the_partitions_of_a_transaction() {
         join_all(producers.iter_mut().map(Producer::commit_one)).await;
         let [connections, checks] = [CONNECTIONS, CHECKS].map(|metric| total(&brokers, metric));
 
-        let requests = join_all(producers.iter_mut().map(async |producer| {
+        let requests = join_all(producers.iter_mut().map(|producer| async {
             producer.requests = 0;
             for _ in 0..ROUNDS {
                 producer.commit_one().await;

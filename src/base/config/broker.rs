@@ -30,7 +30,7 @@ pub fn build(
 ) -> BrokerConfig {
     let mut keys = BrokerConfig::new(&|name| settings.value(name));
     if !settings.is_set_by_user("num.replica.fetchers") {
-        keys.replication.fetchers = default_fetchers(keys.data_threads);
+        keys.replication.fetchers = default_fetchers(keys.data_thread_count());
     }
 
     let listeners::Listeners { bound, advertised, inter_broker } =
@@ -78,12 +78,17 @@ pub fn build(
     config
 }
 
-/// Fetching takes about a third of a broker's CPU time. The limit keeps a large cluster from having hundreds of connections per broker.
-fn default_fetchers(data_threads: Option<usize>) -> usize {
-    const MOST: usize = 8;
+impl BrokerConfig {
+    /// `data.threads`, or the number of cores.
+    pub fn data_thread_count(&self) -> usize {
+        self.data_threads.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from))
+    }
+}
 
-    let cores = || std::thread::available_parallelism().map_or(1, usize::from);
-    (data_threads.unwrap_or_else(cores) / 2).clamp(1, MOST)
+/// Fetching takes about a third of a broker's CPU time. The limit keeps a large cluster from having hundreds of connections per broker.
+fn default_fetchers(data_threads: usize) -> usize {
+    const MOST: usize = 8;
+    (data_threads / 2).clamp(1, MOST)
 }
 
 /// `replica.fetch.response.max.bytes` within the memory limit. A larger batch is still fetched, as the only one of its response.

@@ -117,6 +117,7 @@ mod tests {
             location: Location { rack: (id < 7).then(|| ((id + 1) / 2).to_string()), node: None },
             part: if away.contains(&id) { BrokerPolicy::Keeps } else { BrokerPolicy::Takes },
             room_bytes: u64::MAX,
+            room_replicas: usize::MAX,
             capacity_bytes: 0,
         };
         Locations::new(&(1..=7).map(member).collect::<Vec<_>>())
@@ -152,6 +153,7 @@ mod tests {
             location: Location::of(rack, node),
             part: BrokerPolicy::Takes,
             room_bytes: u64::MAX,
+            room_replicas: usize::MAX,
             capacity_bytes: 0,
         };
         Locations::new(&(1..).zip(locations).map(member).collect::<Vec<_>>())

@@ -21,8 +21,8 @@ use crate::sys;
 use crate::sys::host::Limits;
 use crate::types::{BrokerId, Clock, random};
 
-/// `storage.threads` if it is not set.
-const STORAGE_THREADS: usize = 4;
+/// If `storage.threads` is not set, there is one for each two data threads, and at least this many.
+const STORAGE_THREADS_MIN: usize = 4;
 /// The file with the password of the embedded etcd. If clients authenticate, other users of this machine must not be able to change users
 /// and ACLs there.
 const EMBEDDED_PASSWORD_FILE: &str = "metadata.password";
@@ -41,7 +41,7 @@ pub fn server(config: &Config, security: &Security, clock: &Clock) -> ServerOpti
     });
     let defaults = ServerOptions::new(listeners.collect());
     ServerOptions {
-        data_threads: keys.data_threads.unwrap_or(defaults.data_threads),
+        data_threads: keys.data_thread_count(),
         request_bytes_max: keys.socket_request_max_bytes,
         queued_bytes_max: keys.queued_max_request_bytes,
         unread_bytes_max: keys.queued_max_request_bytes / 2,
@@ -75,7 +75,9 @@ pub fn log_dirs(config: &Config, node_id: BrokerId, clock: &Clock) -> LogDirsOpt
         node_id,
         cluster_id: None,
         clock: clock.clone(),
-        storage: Storage::start(keys.storage_threads.unwrap_or(STORAGE_THREADS)),
+        storage: Storage::start(
+            keys.storage_threads.unwrap_or_else(|| (keys.data_thread_count() / 2).max(STORAGE_THREADS_MIN)),
+        ),
         options: LogOptions {
             producer_id_expiration_ms: Arc::new(keys.producer_id_expiration_ms.into()),
             producer_id_expiration_check_interval_ms: keys.producer_id_expiration_check_interval_ms,

@@ -152,7 +152,7 @@ keys! {
         ["Threads"]
         /// Number of threads that serve connections. 0: one per core.
         data_threads: Option<usize> = "data.threads = 0 (int 0..1024 ketcd)", |count| count.unless(|count| count == 0);
-        /// Number of threads for operations that can wait for a disk, for each log directory. 0: automatic.
+        /// Number of threads for operations that can wait for a disk, for each log directory. 0: half of data.threads, and at least 4.
         storage_threads: Option<usize> = "storage.threads = 0 (int 0..1024 ketcd)",
             |count| count.unless(|count| count == 0);
 

@@ -13,12 +13,12 @@ const CHOICE_TOLERANCE: f64 = 0.04;
 /// Additional copies are worth their cost if two loads differ by this part of a disk.
 const EXCHANGE_TOLERANCE: f64 = 0.05;
 
-/// The replicas of a broker.
+/// Replicas of one broker.
 #[derive(Clone, Default)]
 pub(super) struct Contents {
-    bytes: u64,
+    pub bytes: u64,
     /// The size and the index of each partition.
-    by_size: BTreeSet<(u64, usize)>,
+    pub by_size: BTreeSet<(u64, usize)>,
 }
 
 impl Contents {

@@ -41,6 +41,8 @@ pub struct Member {
     pub part: BrokerPolicy,
     /// It takes replicas while their bytes stay below this.
     pub room_bytes: u64,
+    /// It takes at most this many. The next one could go to a log directory with less room.
+    pub room_replicas: usize,
     /// The size of its disks; 0 if that is unknown.
     pub capacity_bytes: u64,
 }
@@ -62,7 +64,7 @@ pub struct PartitionAssignment {
 }
 
 impl PartitionAssignment {
-    const fn move_to(&self, replicas: Vec<BrokerId>, copies: usize) -> Move {
+    pub const fn move_to(&self, replicas: Vec<BrokerId>, copies: usize) -> Move {
         Move { topic: self.topic, partition: self.partition, replicas, copies }
     }
 }
@@ -107,6 +109,8 @@ impl Plan {
 pub enum Goal {
     /// Only move replicas away from leaving brokers.
     Leave,
+    /// The same for brokers that are gone. A replica in the rack of another one is better than none, if only that rack has room.
+    Replace,
     /// Also balance all brokers. No replica moves only because it shares a node.
     Even,
     /// Also spread the replicas of each partition over the nodes, and exchange replicas between uneven disks.
@@ -124,7 +128,7 @@ pub fn plan(members: &[Member], partitions: &[PartitionAssignment], goal: Goal, 
     let locations = Locations::new(members);
     let mut draft = Draft::new(members, &locations, partitions, most);
     match goal {
-        Goal::Leave | Goal::Even | Goal::Spread => draft.empty_leaving(),
+        Goal::Leave | Goal::Replace | Goal::Even | Goal::Spread => draft.empty_leaving(goal),
         Goal::Back => draft.move_back(),
     }
     if matches!(goal, Goal::Even | Goal::Spread) {
@@ -143,24 +147,15 @@ pub fn plan(members: &[Member], partitions: &[PartitionAssignment], goal: Goal, 
     draft.into_plan()
 }
 
-/// The moves that would follow those of `planned` if all brokers had room.
-pub fn left_out(
-    members: &[Member],
-    partitions: &[PartitionAssignment],
-    planned: &Plan,
-    goal: Goal,
-) -> Vec<Move> {
-    let moved: BTreeMap<_, _> =
-        planned.moves.iter().map(|one| ((one.topic, one.partition), &one.replicas)).collect();
-    let mut after = partitions.to_vec();
-    for placed in &mut after {
-        if let Some(replicas) = moved.get(&(placed.topic, placed.partition)) {
-            placed.replicas.clone_from(replicas);
-        }
-    }
-
-    let unlimited = |member: &Member| Member { room_bytes: u64::MAX, capacity_bytes: 0, ..member.clone() };
-    plan(&members.iter().map(unlimited).collect::<Vec<_>>(), &after, goal, usize::MAX).moves
+/// The moves that a plan would make if all brokers had room.
+pub fn without_limits(members: &[Member], partitions: &[PartitionAssignment], goal: Goal) -> Vec<Move> {
+    let unlimited = |member: &Member| Member {
+        room_bytes: u64::MAX,
+        room_replicas: usize::MAX,
+        capacity_bytes: 0,
+        ..member.clone()
+    };
+    plan(&members.iter().map(unlimited).collect::<Vec<_>>(), partitions, goal, usize::MAX).moves
 }
 
 /// The move of one replica of the partition at `index`.
@@ -186,8 +181,8 @@ struct Draft<'a> {
     /// The number of replicas per broker, in total and per topic.
     counts: BTreeMap<BrokerId, usize>,
     topic_counts: BTreeMap<(TopicId, BrokerId), usize>,
-    /// Bytes that this plan gives to each broker.
-    given_bytes: BTreeMap<BrokerId, u64>,
+    /// What this plan gives to each broker.
+    given: BTreeMap<BrokerId, Contents>,
     contents: BTreeMap<BrokerId, Contents>,
     changed: BTreeSet<usize>,
     most: usize,
@@ -208,7 +203,7 @@ impl<'a> Draft<'a> {
             replicas: partitions.iter().map(|placed| placed.replicas.clone()).collect(),
             counts: members.iter().map(|member| (member.id, 0)).collect(),
             topic_counts: BTreeMap::new(),
-            given_bytes: BTreeMap::new(),
+            given: BTreeMap::new(),
             contents: BTreeMap::new(),
             changed: BTreeSet::new(),
             most,
@@ -276,10 +271,10 @@ impl<'a> Draft<'a> {
             *replica = to;
             self.changed.insert(index);
             if !placed.replicas.contains(&to) {
-                *self.given_bytes.entry(to).or_default() += placed.size_bytes;
+                self.given.entry(to).or_default().add(index, placed.size_bytes);
             }
             if !placed.replicas.contains(&from) {
-                *self.given_bytes.entry(from).or_default() -= placed.size_bytes;
+                self.given.entry(from).or_default().remove(index, placed.size_bytes);
             }
 
             self.contents.entry(from).or_default().remove(index, placed.size_bytes);
@@ -294,23 +289,39 @@ impl<'a> Draft<'a> {
     fn taker(&self, index: usize, from: BrokerId) -> Option<BrokerId> {
         let PartitionAssignment { topic, size_bytes, .. } = *self.partitions.get(index)?;
         let replicas = self.replicas_of(index);
-        let racks = self.racks(replicas.iter().copied().filter(|id| *id != from));
         let others = self.takers().filter(|id| !replicas.contains(id) && self.has_room(*id, size_bytes));
         others.min_by_key(|id| {
-            let shared = (
-                racks.contains(&self.locations.rack(*id)),
-                self.locations.others_on_node(replicas, from, *id),
-            );
+            let shared = self.shared_places(replicas, from, *id);
             (shared, self.count_of(*id), self.topic_count(topic, *id), *id)
         })
     }
 
-    fn has_room(&self, id: BrokerId, size_bytes: u64) -> bool {
-        let needed = self.given_bytes.get(&id).copied().unwrap_or(0).saturating_add(size_bytes);
-        self.members.get(&id).is_some_and(|member| needed < member.room_bytes)
+    /// Whether the partition would be spread worse than now, and than with a broker that only lacks room.
+    fn loses_spread_for_room(&self, index: usize, from: BrokerId, to: BrokerId) -> bool {
+        let replicas = self.replicas_of(index);
+        let shared = |id| self.shared_places(replicas, from, id);
+        shared(from) < shared(to)
+            && self.takers().any(|id| !replicas.contains(&id) && shared(id) < shared(to))
     }
 
-    fn empty_leaving(&mut self) {
+    /// Whether a replica other than that on `from` is in the rack of the broker `id`, and how many are on its node.
+    fn shared_places(&self, replicas: &[BrokerId], from: BrokerId, id: BrokerId) -> (bool, usize) {
+        let shares_rack = replicas
+            .iter()
+            .any(|other| *other != from && self.locations.rack(*other) == self.locations.rack(id));
+        (shares_rack, self.locations.others_on_node(replicas, from, id))
+    }
+
+    fn has_room(&self, id: BrokerId, size_bytes: u64) -> bool {
+        let (replicas, bytes) =
+            self.given.get(&id).map_or((0, 0), |given| (given.by_size.len(), given.bytes));
+        let has_room = |member: &&Member| {
+            replicas < member.room_replicas && bytes.saturating_add(size_bytes) < member.room_bytes
+        };
+        self.members.get(&id).is_some_and(has_room)
+    }
+
+    fn empty_leaving(&mut self, goal: Goal) {
         for (index, placed) in self.partitions.iter().enumerate() {
             let mut leaving = self.replicas_of(index).to_vec();
             leaving.retain(|id| self.part(*id) == BrokerPolicy::Leaves);
@@ -319,8 +330,10 @@ impl<'a> Draft<'a> {
                     continue;
                 }
                 match self.taker(index, from) {
-                    Some(to) => self.replace(index, from, to),
-                    None => self.stuck.push((placed.topic, placed.partition)),
+                    Some(to) if goal == Goal::Replace || !self.loses_spread_for_room(index, from, to) => {
+                        self.replace(index, from, to)
+                    }
+                    _ => self.stuck.push((placed.topic, placed.partition)),
                 }
             }
         }

@@ -16,6 +16,7 @@ fn members(brokers: &[(i32, Option<&str>, BrokerPolicy)]) -> Vec<Member> {
             location: Location::of(rack.unwrap_or(""), ""),
             part: *part,
             room_bytes: u64::MAX,
+            room_replicas: usize::MAX,
             capacity_bytes: 0,
         })
         .collect()
@@ -140,7 +141,25 @@ fn rebalance_leaves_out_and_names_what_does_not_fit() {
 
     let plan = plan(&brokers, &partitions, Goal::Spread, usize::MAX);
     assert_eq!(plan.copies(), 2);
-    assert_eq!(left_out(&brokers, &partitions, &plan, Goal::Spread).len(), 7);
+    assert_eq!(without_limits(&brokers, &applied(&partitions, &plan), Goal::Spread).len(), 7);
+}
+
+#[test]
+fn only_a_replacement_gives_up_a_rack_for_lack_of_room() {
+    let racks = [(1, "a"), (2, "b"), (3, "a"), (4, "b")];
+    let mut brokers = members(&racks.map(|(id, rack)| (id, Some(rack), BrokerPolicy::Takes)));
+    brokers[0].part = BrokerPolicy::Leaves;
+    brokers[2].room_bytes = 150;
+
+    let targets = |goal| -> Vec<_> {
+        plan(&brokers, &sized(&[(&[1, 2], 2, 100)]), goal, 10)
+            .moves
+            .iter()
+            .map(|one| one.replicas[0].get())
+            .collect()
+    };
+    assert_eq!(targets(Goal::Leave), [3]);
+    assert_eq!(targets(Goal::Replace), [3, 4]);
 }
 
 #[test]
@@ -285,6 +304,7 @@ fn cluster() -> impl Strategy<Value = (Vec<Member>, Vec<PartitionAssignment>)> {
                 },
                 part,
                 room_bytes: u64::MAX,
+                room_replicas: usize::MAX,
                 capacity_bytes: 0,
             });
             let placed = (0..).zip(partitions).map(|(partition, (number, order, factor))| PartitionAssignment {

@@ -9,7 +9,7 @@ use super::space::{self, Space};
 use crate::broker::admin::leaving::is_leaving;
 use crate::broker::peers::Peers;
 use crate::client::reports::{PlannedMove, RebalancePreview};
-use crate::controller::balance::{self, BrokerPolicy, Goal, Move, Plan};
+use crate::controller::balance::{self, BrokerPolicy, Goal, Member, Move, PartitionAssignment, Plan};
 use crate::controller::substitutes::target_replicas;
 use crate::metadata::image::ClusterImage;
 use crate::replication::reassignment;
@@ -19,6 +19,8 @@ use crate::types::{BrokerId, task};
 const LISTS_BYTES_MAX: usize = 30_000;
 /// Most partitions that are named as left out.
 const LEFT_OUT_MAX: usize = 50;
+/// Most rounds that are planned ahead. Each but the first uses space that the last has freed, or further log directories.
+const ROUNDS_MAX: usize = 100;
 
 /// What would move now if the broker `drained` left; without one, in a rebalance. Asks all brokers for their disks.
 pub async fn of(peers: &Peers, drained: Option<BrokerId>) -> Option<RebalancePreview> {
@@ -28,37 +30,77 @@ pub async fn of(peers: &Peers, drained: Option<BrokerId>) -> Option<RebalancePre
 
     let compute = move || {
         let space = Space::new(&image, &described, keys.disk_percent_max);
-        let (plan, left_out) = plan(&image, &space, drained);
-        RebalancePreview { asked: keys.is_rebalancing(), ..preview(&image, &space, &plan, &left_out) }
+        let mut after = space.clone();
+        let (plan, left_out) = plan(&image, &mut after, drained);
+        RebalancePreview { asked: keys.is_rebalancing(), ..preview(&image, &space, &after, &plan, &left_out) }
     };
     task::spawn_blocking(compute).await.ok()
 }
 
-/// The whole plan, and the moves that it leaves out.
-fn plan(image: &ClusterImage, space: &Space<'_>, drained: Option<BrokerId>) -> (Plan, Vec<Move>) {
+/// Makes the controller's rounds on `space`. Returns all their moves, and those that are left out.
+fn plan(image: &ClusterImage, space: &mut Space<'_>, drained: Option<BrokerId>) -> (Plan, Vec<Move>) {
     let goal = if drained.is_some() { Goal::Leave } else { Goal::Spread };
     let leaves = &|id| Some(id) == drained || is_leaving(image, id);
     let mut members = members(image, &drained.into_iter().collect::<BTreeSet<_>>(), leaves);
-    let mut placed = placed(image, leaves);
-    space.limit(&mut members, &mut placed);
-    let plan = balance::plan(&members, &placed, goal, usize::MAX);
+    let before = placed(image, leaves);
+    for (topic, index, state) in image.partitions().filter(|(.., state)| reassignment::in_progress(state)) {
+        space.assume_move((topic.id, index), &state.replicas, &target_replicas(state));
+    }
 
-    // A broker with full disks lacks only room too.
-    for member in members.iter_mut().filter(|member| member.part == BrokerPolicy::Keeps) {
-        if image.brokers.contains_key(&member.id) && !takes_records(image, member.id) {
-            member.part = BrokerPolicy::Takes;
+    let mut after = before.clone();
+    let mut last = Plan::default();
+    for _ in 0..ROUNDS_MAX {
+        space.limit(&mut members, &mut after);
+        last = balance::plan(&members, &after, goal, usize::MAX);
+        if last.moves.is_empty() {
+            break;
+        }
+        assume(&last.moves, &mut after, space);
+    }
+
+    let changed = before.iter().zip(&after).filter_map(|(before, after)| {
+        let copies = after.replicas.iter().filter(|id| !before.replicas.contains(id)).count();
+        (copies > 0).then(|| before.move_to(after.replicas.clone(), copies))
+    });
+    let plan = Plan { moves: changed.collect(), ..last };
+
+    after.retain(|placed| drained.is_none_or(|id| placed.replicas.contains(&id)));
+    members.iter_mut().for_each(|member| member.part = policy_with_room(image, space, member));
+    (plan, balance::without_limits(&members, &after, goal))
+}
+
+/// `moves` are in the order of the `partitions`.
+fn assume(moves: &[Move], partitions: &mut [PartitionAssignment], space: &mut Space<'_>) {
+    let mut rest = partitions.iter_mut();
+    for one in moves {
+        if let Some(placed) =
+            rest.find(|placed| placed.topic == one.topic && placed.partition == one.partition)
+        {
+            space.assume_move((one.topic, one.partition), &placed.replicas, &one.replicas);
+            placed.replicas.clone_from(&one.replicas);
         }
     }
-    if let Some(drained) = drained {
-        placed.retain(|placed| placed.replicas.contains(&drained));
+}
+
+/// Room would help a broker with full disks, but not one that does not respond.
+fn policy_with_room(
+    image: &ClusterImage,
+    space: &Space<'_>,
+    Member { id, part, .. }: &Member,
+) -> BrokerPolicy {
+    match part {
+        BrokerPolicy::Takes if space.unmeasured.contains(id) => BrokerPolicy::Keeps,
+        BrokerPolicy::Keeps if image.brokers.contains_key(id) && !takes_records(image, *id) => {
+            BrokerPolicy::Takes
+        }
+        part => *part,
     }
-    let left_out = balance::left_out(&members, &placed, &plan, goal);
-    (plan, left_out)
 }
 
 pub(super) fn preview(
     image: &ClusterImage,
     space: &Space<'_>,
+    after: &Space<'_>,
     plan: &Plan,
     left_out: &[Move],
 ) -> RebalancePreview {
@@ -87,7 +129,7 @@ pub(super) fn preview(
         unmeasured: space.unmeasured.iter().map(|id| id.get()).collect(),
         partitions_left_out: left_out.len(),
         left_out: within(&mut bytes_left, left_out.iter().take(LEFT_OUT_MAX).filter_map(named)),
-        disks: within(&mut bytes_left, space.disks_after(&plan.moves)),
+        disks: within(&mut bytes_left, space.compared_with(after)),
         moves: within(&mut bytes_left, plan.moves.iter().filter_map(named)),
     }
 }

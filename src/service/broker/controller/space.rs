@@ -7,8 +7,8 @@ use futures_util::future::join_all;
 use crate::broker::context::partitions::PartitionId;
 use crate::broker::peers::{AtLatestVersion, Peers};
 use crate::client::reports::PlannedDisk;
-use crate::controller::balance::{Member, Move, PartitionAssignment};
-use crate::controller::substitutes::target_replicas;
+use crate::controller::balance::{Member, PartitionAssignment};
+use crate::log::LogOptions;
 use crate::metadata::image::ClusterImage;
 use crate::protocol::messages::log_dirs::{DescribeLogDirsRequest, DescribedLogDir};
 use crate::replication::election;
@@ -25,6 +25,7 @@ pub(super) async fn describe(peers: &Peers, image: &ClusterImage) -> Described {
     join_all(responses).await
 }
 
+#[derive(Clone)]
 pub(super) struct Space<'a> {
     image: &'a ClusterImage,
     /// `replica.replacement.disk.percent`.
@@ -60,6 +61,33 @@ impl Disk {
             logs: logs.collect(),
         }
     }
+
+    /// Its logs, and the bytes of records that it can still take.
+    fn room(&self, percent_max: u64) -> Amount {
+        // A small disk counts as full before it reaches the percentage (rule S12).
+        let before_full = self.total_bytes.saturating_sub(LogOptions::default().reserve_bytes / 4 * 5);
+        let free = (self.total_bytes / 100 * percent_max).min(before_full).saturating_sub(self.used_bytes);
+        // Indexes and the extensions of active segments take the rest.
+        Amount { logs: self.logs.len(), bytes: free - free / 50 }
+    }
+}
+
+#[derive(Clone, Copy, Default)]
+struct Amount {
+    logs: usize,
+    bytes: u64,
+}
+
+/// The bytes and the number of new logs that fit, in whatever order they arrive. Each goes to the directory with the fewest logs, so one with
+/// little room does not matter until the others have as many.
+fn common_room(disks: &[Amount]) -> (u64, usize) {
+    let Some(next) = disks.iter().min_by_key(|disk| (disk.logs, disk.bytes)) else { return (0, 0) };
+    let (tight, roomy): (Vec<Amount>, Vec<Amount>) =
+        disks.iter().partition(|disk| disk.bytes < next.bytes / 2);
+
+    let bytes = roomy.iter().map(|disk| disk.bytes).min().unwrap_or(0);
+    let logs_until = |level: usize| roomy.iter().map(|disk| level.saturating_sub(disk.logs)).sum();
+    (bytes, tight.iter().map(|disk| disk.logs).min().map_or(usize::MAX, logs_until))
 }
 
 impl<'a> Space<'a> {
@@ -87,14 +115,16 @@ impl<'a> Space<'a> {
 
     /// Limits a plan to the room that the reassignments under way leave.
     pub fn limit(&self, members: &mut [Member], partitions: &mut [PartitionAssignment]) {
-        let owed = self.owed_bytes();
+        let owed = self.owed(partitions);
         for member in members {
             let disks = self.disks.get(&member.id).into_iter().flatten();
-            let room =
-                |disk: &Disk| (disk.total_bytes / 100 * self.percent_max).saturating_sub(disk.used_bytes);
-            // A new log may go to any of the directories.
-            let least = disks.clone().filter(|disk| !disk.is_cordoned).map(room).min().unwrap_or(0);
-            member.room_bytes = least.saturating_sub(owed.get(&member.id).copied().unwrap_or(0));
+            let open = disks.clone().filter(|disk| !disk.is_cordoned);
+            let (bytes, replicas) =
+                common_room(&open.map(|disk| disk.room(self.percent_max)).collect::<Vec<_>>());
+            let owed = owed.get(&member.id).copied().unwrap_or_default();
+
+            member.room_bytes = bytes.saturating_sub(owed.bytes);
+            member.room_replicas = replicas.saturating_sub(owed.logs);
             member.capacity_bytes = disks.fold(0, |sum, disk| disk.total_bytes.saturating_add(sum));
         }
 
@@ -106,46 +136,44 @@ impl<'a> Space<'a> {
         }
     }
 
-    /// What each broker has yet to fetch for its replicas outside of the ISR: new ones, and those of a replaced disk.
-    fn owed_bytes(&self) -> BTreeMap<BrokerId, u64> {
-        let mut owed = BTreeMap::new();
-        for (topic, index, state) in self.image.partitions() {
-            let partition = (topic.id, index);
-            for id in state.replicas.iter().filter(|id| state.isr.iter().all(|entry| entry.id != **id)) {
+    /// What each broker has yet to create and fetch for its replicas outside of the ISR: new ones, and those of a replaced disk.
+    fn owed(&self, partitions: &[PartitionAssignment]) -> BTreeMap<BrokerId, Amount> {
+        let mut all: BTreeMap<_, Amount> = BTreeMap::new();
+        for placed in partitions {
+            let partition = (placed.topic, placed.partition);
+            for id in placed.replicas.iter().filter(|id| !self.is_in_sync(partition, **id)) {
                 let held =
                     self.disks.get(id).into_iter().flatten().find_map(|disk| disk.logs.get(&partition));
-                *owed.entry(*id).or_default() += self.size_of(partition) - held.copied().unwrap_or(0);
+                let owed = all.entry(*id).or_default();
+                owed.bytes += self.size_of(partition) - held.copied().unwrap_or(0);
+                owed.logs += usize::from(held.is_none());
             }
         }
-        owed
+        all
+    }
+
+    fn is_in_sync(&self, (topic, index): PartitionId, id: BrokerId) -> bool {
+        self.image.partition(topic, index).is_some_and(|state| state.isr.iter().any(|entry| entry.id == id))
     }
 
     fn is_assigned(&self, (topic, index): PartitionId, id: BrokerId) -> bool {
         self.image.partition(topic, index).is_some_and(|state| state.replicas.contains(&id))
     }
 
-    /// Each disk now, and after the reassignments under way and these `moves`.
-    pub fn disks_after(&self, moves: &[Move]) -> Vec<PlannedDisk> {
-        let planned: BTreeMap<_, _> =
-            moves.iter().map(|one| ((one.topic, one.partition), &one.replicas)).collect();
-        let mut after = self.disks.clone();
-        for (topic, index, state) in self.image.partitions() {
-            let partition = (topic.id, index);
-            let target = planned
-                .get(&partition)
-                .map_or_else(|| target_replicas(state), |replicas| (*replicas).clone());
-            if target == state.replicas && state.adding.is_empty() {
-                continue;
-            }
-
-            for id in state.replicas.iter().chain(&target) {
-                let size = target.contains(id).then(|| self.size_of(partition));
-                set_log(after.entry(*id).or_default(), partition, size);
+    /// Changes the disks as a finished move would.
+    pub fn assume_move(&mut self, partition: PartitionId, from: &[BrokerId], to: &[BrokerId]) {
+        let size = self.size_of(partition);
+        for id in from.iter().chain(to) {
+            if let Some(disks) = self.disks.get_mut(id) {
+                set_log(disks, partition, to.contains(id).then_some(size));
             }
         }
+    }
 
+    /// Each disk now, and in a copy that has assumed moves.
+    pub fn compared_with(&self, after: &Self) -> Vec<PlannedDisk> {
         let disks = self.disks.iter().flat_map(|(id, disks)| disks.iter().map(move |disk| (id, disk)));
-        let planned = disks.zip(after.values().flatten()).map(|((id, now), after)| PlannedDisk {
+        let planned = disks.zip(after.disks.values().flatten()).map(|((id, now), after)| PlannedDisk {
             broker: id.get(),
             directory: now.path.clone(),
             total_bytes: now.total_bytes,
@@ -171,4 +199,15 @@ fn set_log(disks: &mut [Disk], partition: PartitionId, size: Option<u64>) {
         None => disk.logs.remove(&partition),
     };
     disk.used_bytes = disk.used_bytes.saturating_sub(old.unwrap_or(0)) + size.unwrap_or(0);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn added_directory_has_room_until_a_full_one_gets_the_next_log() {
+        let beside_full = |logs| common_room(&[Amount { logs: 5, bytes: 10 }, Amount { logs, bytes: 900 }]);
+        assert_eq!([0, 4, 5].map(beside_full), [(900, 5), (900, 1), (10, usize::MAX)]);
+    }
 }

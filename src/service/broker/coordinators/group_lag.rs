@@ -45,6 +45,10 @@ pub struct Committed {
 impl Committed {
     /// Number of unfinished records between the committed offset and the high watermark. A share group skips deleted ones.
     pub fn lag(&self) -> Option<i64> {
+        // Clients commit -1 to say that they have no position.
+        if self.offset < 0 {
+            return None;
+        }
         self.range.map(|Range { start, end }| match &self.progress {
             Some(progress) => progress.unfinished(start..end),
             None => end.saturating_sub(self.offset).max(0),

@@ -10,6 +10,8 @@ use super::Segment;
 const STEP_MIN: u32 = 16 << 10;
 /// The largest extension, in bytes.
 const STEP_MAX: u32 = 32 << 20;
+/// An extension that takes space is at most this part of the records. Otherwise extensions alone could fill a small disk.
+const RESERVED_PART: u32 = 64;
 
 impl Segment {
     /// The size of the file. Appends need no extension up to there.
@@ -21,8 +23,12 @@ impl Segment {
     /// other extension is running.
     pub fn should_extend(&self, position: u32, capacity: u32) -> bool {
         let size = self.file_bytes();
-        let is_short = size < capacity && size.saturating_sub(position) < step(position) / 2;
+        let is_short = size < capacity && size.saturating_sub(position) < self.next_step(position) / 2;
         is_short && !self.extending.swap(true, Ordering::Relaxed)
+    }
+
+    fn next_step(&self, position: u32) -> u32 {
+        step(if self.reserves.load(Ordering::Relaxed) { position / RESERVED_PART } else { position })
     }
 
     /// Whether an extension of the file is queued or running. It locks the file, and a write waits for it.
@@ -47,7 +53,8 @@ impl Segment {
         let Some(file) = self.file() else { return Ok(()) };
         let size = self.file_bytes();
         let least = position.saturating_add(need);
-        let wanted = least.saturating_add(step(position)).min(capacity).max(least);
+        self.reserves.store(reserves, Ordering::Relaxed);
+        let wanted = least.saturating_add(self.next_step(position)).min(capacity).max(least);
         if wanted <= size {
             return Ok(());
         }

@@ -78,6 +78,8 @@ pub(super) struct Segment {
     file_bytes: AtomicU32,
     /// Whether an extension of the file is queued or running.
     extending: AtomicBool,
+    /// Whether the last extension has reserved its space.
+    reserves: AtomicBool,
     /// Whether the file has its final size. Locked while the size changes.
     sealed: Mutex<bool>,
     /// Used since the last check of the map budget.

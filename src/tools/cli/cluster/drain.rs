@@ -71,7 +71,8 @@ pub async fn run(args: DrainArgs) -> Outcome {
     let broker = args.broker;
     let replicas = args.replicas;
     // A stopped broker can be emptied too: the new replicas copy from the leaders.
-    if !replicas && !cluster.brokers().await?.contains(&broker) {
+    let may_be_stopped = replicas && (!args.dry_run || replicas_on(cluster.all_topics().await?, broker) > 0);
+    if !may_be_stopped && !cluster.brokers().await?.contains(&broker) {
         return Err(Error::failure(format!("broker {broker} is not in the cluster"))
             .at(cluster.address())
             .help("list the brokers: ketcd cluster brokers"));

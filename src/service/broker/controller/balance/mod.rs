@@ -400,7 +400,14 @@ pub(in crate::broker) fn members(
             (false, true) => BrokerPolicy::Takes,
             (false, false) => BrokerPolicy::Keeps,
         };
-        Member { id, location: image.location_of(id), part, room_bytes: u64::MAX, capacity_bytes: 0 }
+        Member {
+            id,
+            location: image.location_of(id),
+            part,
+            room_bytes: u64::MAX,
+            room_replicas: usize::MAX,
+            capacity_bytes: 0,
+        }
     };
     ids.into_iter().map(member).collect()
 }

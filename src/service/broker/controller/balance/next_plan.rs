@@ -40,7 +40,7 @@ impl Round {
         };
 
         let goals = [
-            (Goal::Leave, &self.gone, !self.gone.is_empty()),
+            (Goal::Replace, &self.gone, !self.gone.is_empty()),
             (Goal::Back, &self.gone, self.is_back),
             (requested, none, true),
         ];

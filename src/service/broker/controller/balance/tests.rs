@@ -175,7 +175,8 @@ fn long_outlook_lists_as_many_moves_as_fit_in_a_string() {
         copies: 1,
     };
     let plan = Plan { moves: vec![one; 5_000], ..Plan::default() };
-    let summary = preview(&image, &Space::new(&image, &Vec::new(), 90), &plan, &plan.moves);
+    let space = Space::new(&image, &Vec::new(), 90);
+    let summary = preview(&image, &space, &space, &plan, &plan.moves);
     assert_eq!((summary.partitions_left_out, summary.partitions, summary.copies), (5_000, 5_000, 5_000));
     assert_eq!(
         summary.moves[0],

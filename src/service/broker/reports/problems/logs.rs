@@ -27,8 +27,8 @@ impl Reports {
         let used = words::bytes(bytes as u64);
         let memory = words::bytes(memory as u64);
         let warning = Message {
-        fact: &format!("{states} states of idempotent producers take {used} of its {memory} of memory"),
-        consequence: "it runs out of memory if producers keep starting faster than they expire",
+        fact: &format!("{states} states of idempotent producers take {used} of {memory} of memory"),
+        consequence: "the memory runs out if producers keep starting faster than they expire",
         repair: "make applications reuse their producers, or run `ketcd config set producer.id.expiration.ms=1h`",
     }
     .of(ProblemKind::ProducersMany, 1);
