@@ -7,6 +7,7 @@ use std::time::Duration;
 use harness::groups::{self, commit, group, passes};
 use harness::measure::{Measurement, create, ms, start_broker};
 use harness::{Broker, TIMEOUT};
+use ketcd::client::BrokerConn;
 use ketcd::client::messages::OffsetFetchRequest;
 use ketcd::client::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use ketcd::types::Clock;

@@ -42,6 +42,8 @@ class WideTransactions {
             for (int partition = 0; partition < partitions; partition++) {
                 producer.send(new ProducerRecord<>(topic, partition, null, new byte[100]));
             }
+            // On full cores, the client otherwise sometimes sends the commit before its records.
+            producer.flush();
             producer.commitTransaction();
             COMMITTED.incrementAndGet();
         }
