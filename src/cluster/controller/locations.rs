@@ -119,6 +119,7 @@ mod tests {
             room_bytes: u64::MAX,
             room_replicas: usize::MAX,
             capacity_bytes: 0,
+            other_bytes: 0,
         };
         Locations::new(&(1..=7).map(member).collect::<Vec<_>>())
     }
@@ -155,6 +156,7 @@ mod tests {
             room_bytes: u64::MAX,
             room_replicas: usize::MAX,
             capacity_bytes: 0,
+            other_bytes: 0,
         };
         Locations::new(&(1..).zip(locations).map(member).collect::<Vec<_>>())
     }

@@ -5,7 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use super::{Draft, Step};
+use super::Draft;
+use super::counts::Step;
 use crate::types::BrokerId;
 
 /// A replica that must move anyway is chosen by its size, not by its topic, if two loads would differ by this part of the larger one.
@@ -100,6 +101,11 @@ impl Draft<'_> {
     }
 
     fn best_exchange(&self, full: BrokerId, empty: BrokerId) -> Option<(usize, usize)> {
+        // Other files may be deleted soon, so they can prevent an exchange, but never cause one.
+        if self.used_part(full)? - self.used_part(empty)? <= EXCHANGE_TOLERANCE {
+            return None;
+        }
+
         let mut of_empty = self.contents.get(&empty)?.by_size.iter();
         let (small_bytes, small) = *of_empty.find(|(_, index)| self.is_valid_move(*index, empty, full))?;
         // A disk beyond its limit may give without taking. For any other one, the next plan could move the same replica back.
@@ -142,6 +148,10 @@ impl Draft<'_> {
     fn load(&self, id: BrokerId) -> Option<f64> {
         let capacity = self.capacity_of(id);
         (capacity > 0).then(|| self.bytes_of(id) as f64 / capacity as f64)
+    }
+
+    fn used_part(&self, id: BrokerId) -> Option<f64> {
+        Some(self.load(id)? + self.members.get(&id)?.other_bytes as f64 / self.capacity_of(id) as f64)
     }
 
     fn bytes_of(&self, id: BrokerId) -> u64 {

@@ -1,20 +1,19 @@
 //! Computes reassignments that balance replicas and leaders over the brokers. Pure.
 //!
 //! The steps, in order: move replicas away from brokers that leave, spread partitions over as many racks and then nodes as possible, even
-//! out the number of replicas, then their bytes, then the number of preferred leaders.
-//! Each step uses only the current assignment, so a plan can be applied a
-//! few moves at a time and computed again in between. This terminates, because no move undoes what an earlier step has gained.
+//! out the number of replicas, then their bytes, then the number of preferred leaders. Each step uses only the current assignment, so a plan
+//! can be applied a few moves at a time and computed again in between. This terminates, because no move undoes what an earlier step has gained.
 //!
 //! No step gives a broker more than it has room for. A replica that leaves makes no room, because it is removed last (rule U4).
 
+mod counts;
 mod disks;
 mod leaders;
 #[cfg(test)]
 mod tests;
 
 use std::cmp::Reverse;
-use std::collections::binary_heap::PeekMut;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::collections::{BTreeMap, BTreeSet};
 
 use self::disks::Contents;
 use super::locations::Locations;
@@ -45,6 +44,8 @@ pub struct Member {
     pub room_replicas: usize,
     /// The size of its disks; 0 if that is unknown.
     pub capacity_bytes: u64,
+    /// What other files than its logs take of them.
+    pub other_bytes: u64,
 }
 
 /// A partition.
@@ -157,19 +158,6 @@ pub fn without_limits(members: &[Member], partitions: &[PartitionAssignment], go
     };
     plan(&members.iter().map(unlimited).collect::<Vec<_>>(), partitions, goal, usize::MAX).moves
 }
-
-/// The move of one replica of the partition at `index`.
-#[derive(Debug, Clone, Copy)]
-struct Step {
-    index: usize,
-    from: BrokerId,
-    to: BrokerId,
-}
-
-/// For a pair of brokers and a topic: how many more replicas of the topic the first broker has, and the partitions that may move to
-/// the second. The last partition moves first.
-type TopicImbalance = (isize, TopicId, Vec<usize>);
-type Movable = BTreeMap<(BrokerId, BrokerId), BinaryHeap<TopicImbalance>>;
 
 #[derive(Clone)]
 struct Draft<'a> {
@@ -296,12 +284,12 @@ impl<'a> Draft<'a> {
         })
     }
 
-    /// Whether the partition would be spread worse than now, and than with a broker that only lacks room.
-    fn loses_spread_for_room(&self, index: usize, from: BrokerId, to: BrokerId) -> bool {
+    /// Whether the partition would be spread worse than now, and than with a broker that lacks room or cannot take it at the moment.
+    fn loses_spread(&self, index: usize, from: BrokerId, to: BrokerId) -> bool {
         let replicas = self.replicas_of(index);
         let shared = |id| self.shared_places(replicas, from, id);
-        shared(from) < shared(to)
-            && self.takers().any(|id| !replicas.contains(&id) && shared(id) < shared(to))
+        let mut staying = self.members.keys().copied().filter(|id| self.part(*id) != BrokerPolicy::Leaves);
+        shared(from) < shared(to) && staying.any(|id| !replicas.contains(&id) && shared(id) < shared(to))
     }
 
     /// Whether a replica other than that on `from` is in the rack of the broker `id`, and how many are on its node.
@@ -322,7 +310,11 @@ impl<'a> Draft<'a> {
     }
 
     fn empty_leaving(&mut self, goal: Goal) {
-        for (index, placed) in self.partitions.iter().enumerate() {
+        // Small partitions fit between large ones, but could leave no room for those.
+        let mut largest_first: Vec<_> = self.partitions.iter().enumerate().collect();
+        largest_first.sort_by_key(|(_, placed)| Reverse(placed.size_bytes));
+
+        for (index, placed) in largest_first {
             let mut leaving = self.replicas_of(index).to_vec();
             leaving.retain(|id| self.part(*id) == BrokerPolicy::Leaves);
             for from in leaving {
@@ -330,8 +322,8 @@ impl<'a> Draft<'a> {
                     continue;
                 }
                 match self.taker(index, from) {
-                    Some(to) if goal == Goal::Replace || !self.loses_spread_for_room(index, from, to) => {
-                        self.replace(index, from, to)
+                    Some(to) if goal == Goal::Replace || !self.loses_spread(index, from, to) => {
+                        self.replace(index, from, to);
                     }
                     _ => self.stuck.push((placed.topic, placed.partition)),
                 }
@@ -407,67 +399,6 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Moves replicas from brokers with many to brokers with few, as long as that makes them more even.
-    fn even_replicas(&mut self) {
-        // A move may make others possible, so this repeats until a round finds none.
-        while !self.even_round().is_empty() {}
-    }
-
-    fn even_round(&mut self) -> Vec<Step> {
-        let mut movable = Movable::new();
-        let mut steps = Vec::new();
-        while let Some(step) = self.next_even(&mut movable) {
-            self.replace(step.index, step.from, step.to);
-            steps.push(step);
-        }
-        steps
-    }
-
-    fn next_even(&self, movable: &mut Movable) -> Option<Step> {
-        let mut brokers: Vec<(usize, BrokerId)> = self.takers().map(|id| (self.count_of(id), id)).collect();
-        brokers.sort_unstable();
-        let pairs = brokers.iter().rev().flat_map(|from| brokers.iter().map(move |to| (*from, *to)));
-        let mut uneven = pairs.filter(|((many, _), (few, _))| *many >= few + 2);
-        uneven.find_map(|((_, from), (_, to))| {
-            let movable = movable.entry((from, to)).or_insert_with(|| self.movable(from, to));
-            Some(Step { index: self.best_to_move(movable, from, to)?, from, to })
-        })
-    }
-
-    fn movable(&self, from: BrokerId, to: BrokerId) -> BinaryHeap<TopicImbalance> {
-        let mut topics: BTreeMap<TopicId, Vec<usize>> = BTreeMap::new();
-        for (index, placed) in self.partitions.iter().enumerate().rev() {
-            if self.may_move(index, from, to) {
-                topics.entry(placed.topic).or_default().push(index);
-            }
-        }
-        topics.into_iter().map(|(topic, indexes)| (self.excess(topic, from, to), topic, indexes)).collect()
-    }
-
-    /// The best partition to move: from the topic with the largest excess of replicas on `from` over `to`.
-    fn best_to_move(
-        &self,
-        movable: &mut BinaryHeap<TopicImbalance>,
-        from: BrokerId,
-        to: BrokerId,
-    ) -> Option<usize> {
-        while let Some(mut best) = movable.peek_mut() {
-            let (noted, topic, indexes) = &mut *best;
-            let excess = self.excess(*topic, from, to);
-            if excess < *noted {
-                // Partitions of this topic have moved since: update its position in the heap.
-                *noted = excess;
-                continue;
-            }
-            match indexes.pop() {
-                Some(index) if self.may_move(index, from, to) => return Some(index),
-                Some(_) => {}
-                None => drop(PeekMut::pop(best)),
-            }
-        }
-        None
-    }
-
     fn may_move(&self, index: usize, from: BrokerId, to: BrokerId) -> bool {
         self.has_room(to, self.size_of(index)) && self.is_valid_move(index, from, to)
     }
@@ -479,11 +410,6 @@ impl<'a> Draft<'a> {
             && !replicas.contains(&to)
             && self.is_open(index)
             && self.locations.keeps_spread(replicas, from, to)
-    }
-
-    /// How many more replicas of a topic one broker has than another.
-    fn excess(&self, topic: TopicId, from: BrokerId, to: BrokerId) -> isize {
-        self.topic_count(topic, from).cast_signed() - self.topic_count(topic, to).cast_signed()
     }
 
     fn with_even_leaders(self) -> Plan {

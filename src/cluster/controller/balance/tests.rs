@@ -18,6 +18,7 @@ fn members(brokers: &[(i32, Option<&str>, BrokerPolicy)]) -> Vec<Member> {
             room_bytes: u64::MAX,
             room_replicas: usize::MAX,
             capacity_bytes: 0,
+            other_bytes: 0,
         })
         .collect()
 }
@@ -160,6 +161,24 @@ fn only_a_replacement_gives_up_a_rack_for_lack_of_room() {
     };
     assert_eq!(targets(Goal::Leave), [3]);
     assert_eq!(targets(Goal::Replace), [3, 4]);
+
+    brokers[2].part = BrokerPolicy::Keeps;
+    assert!(plan(&brokers, &sized(&[(&[1, 2], 2, 100)]), Goal::Leave, 10).is_empty());
+}
+
+#[test]
+fn drain_places_large_partitions_first() {
+    let mut brokers = taking(1..=3);
+    brokers.iter_mut().for_each(|member| member.room_bytes = 88);
+    brokers[0].part = BrokerPolicy::Leaves;
+    assert_eq!(plan(&brokers, &sized(&[(&[1], 6, 8), (&[1], 1, 70)]), Goal::Leave, 10).copies(), 7);
+}
+
+#[test]
+fn disks_that_are_even_with_their_other_files_exchange_nothing() {
+    let mut brokers = taking(1..=2);
+    brokers[1].other_bytes = 500;
+    assert_eq!(rebalance(brokers, sized(&[(&[1], 8, 70), (&[2], 8, 10)]), 10).1, 0);
 }
 
 #[test]
@@ -306,6 +325,7 @@ fn cluster() -> impl Strategy<Value = (Vec<Member>, Vec<PartitionAssignment>)> {
                 room_bytes: u64::MAX,
                 room_replicas: usize::MAX,
                 capacity_bytes: 0,
+                other_bytes: 0,
             });
             let placed = (0..).zip(partitions).map(|(partition, (number, order, factor))| PartitionAssignment {
                 topic: topic(number),

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 
-use super::balance::{members, placed, takes_records};
+use super::balance::{members, placed};
 use super::space::{self, Space};
 use crate::broker::admin::leaving::is_leaving;
 use crate::broker::peers::Peers;
 use crate::client::reports::{PlannedMove, RebalancePreview};
-use crate::controller::balance::{self, BrokerPolicy, Goal, Member, Move, PartitionAssignment, Plan};
+use crate::controller::balance::{self, BrokerPolicy, Goal, Move, PartitionAssignment, Plan};
 use crate::controller::substitutes::target_replicas;
 use crate::metadata::image::ClusterImage;
 use crate::replication::reassignment;
@@ -39,7 +39,11 @@ pub async fn of(peers: &Peers, drained: Option<BrokerId>) -> Option<RebalancePre
 
 /// Makes the controller's rounds on `space`. Returns all their moves, and those that are left out.
 fn plan(image: &ClusterImage, space: &mut Space<'_>, drained: Option<BrokerId>) -> (Plan, Vec<Move>) {
-    let goal = if drained.is_some() { Goal::Leave } else { Goal::Spread };
+    let goal = match drained {
+        Some(id) if image.brokers.contains_key(&id) => Goal::Leave,
+        Some(_) => Goal::Replace,
+        None => Goal::Spread,
+    };
     let leaves = &|id| Some(id) == drained || is_leaving(image, id);
     let mut members = members(image, &drained.into_iter().collect::<BTreeSet<_>>(), leaves);
     let before = placed(image, leaves);
@@ -65,7 +69,8 @@ fn plan(image: &ClusterImage, space: &mut Space<'_>, drained: Option<BrokerId>) 
     let plan = Plan { moves: changed.collect(), ..last };
 
     after.retain(|placed| drained.is_none_or(|id| placed.replicas.contains(&id)));
-    members.iter_mut().for_each(|member| member.part = policy_with_room(image, space, member));
+    // Room is not what a silent broker lacks.
+    members.retain(|member| member.part == BrokerPolicy::Leaves || !space.unmeasured.contains(&member.id));
     (plan, balance::without_limits(&members, &after, goal))
 }
 
@@ -79,21 +84,6 @@ fn assume(moves: &[Move], partitions: &mut [PartitionAssignment], space: &mut Sp
             space.assume_move((one.topic, one.partition), &placed.replicas, &one.replicas);
             placed.replicas.clone_from(&one.replicas);
         }
-    }
-}
-
-/// Room would help a broker with full disks, but not one that does not respond.
-fn policy_with_room(
-    image: &ClusterImage,
-    space: &Space<'_>,
-    Member { id, part, .. }: &Member,
-) -> BrokerPolicy {
-    match part {
-        BrokerPolicy::Takes if space.unmeasured.contains(id) => BrokerPolicy::Keeps,
-        BrokerPolicy::Keeps if image.brokers.contains_key(id) && !takes_records(image, *id) => {
-            BrokerPolicy::Takes
-        }
-        part => *part,
     }
 }
 

@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use crate::broker::context::partitions::PartitionId;
 use crate::broker::peers::{AtLatestVersion, Peers};
 use crate::client::reports::PlannedDisk;
-use crate::controller::balance::{Member, PartitionAssignment};
+use crate::controller::balance::{BrokerPolicy, Member, PartitionAssignment};
 use crate::log::LogOptions;
 use crate::metadata::image::ClusterImage;
 use crate::protocol::messages::log_dirs::{DescribeLogDirsRequest, DescribedLogDir};
@@ -125,7 +125,16 @@ impl<'a> Space<'a> {
 
             member.room_bytes = bytes.saturating_sub(owed.bytes);
             member.room_replicas = replicas.saturating_sub(owed.logs);
-            member.capacity_bytes = disks.fold(0, |sum, disk| disk.total_bytes.saturating_add(sum));
+            member.capacity_bytes = disks.clone().map(|disk| disk.total_bytes).fold(0, u64::saturating_add);
+            member.other_bytes =
+                disks.map(|disk| disk.used_bytes.saturating_sub(disk.logs.values().sum())).sum();
+
+            // A broker with full disks takes part, so that it can give replicas away.
+            let is_full = self.image.brokers.get(&member.id).is_some_and(|live| !live.takes_records());
+            if is_full && member.capacity_bytes > 0 && member.part != BrokerPolicy::Leaves {
+                member.part = BrokerPolicy::Takes;
+                member.room_bytes = 0;
+            }
         }
 
         for placed in partitions {

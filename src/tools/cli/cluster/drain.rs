@@ -165,6 +165,7 @@ async fn check_room(cluster: &mut Cluster, broker: i32) -> Outcome {
     );
     Err(Error::failure(cause)
         .help(format!("{}; the drain then continues", preview::MAKE_ROOM))
+        .help("if replicas have just moved, repeat the command in a minute, when their files are deleted")
         .help(format!("or give up: ketcd cluster drain {broker} --undo")))
 }
 

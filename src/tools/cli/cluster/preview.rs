@@ -3,7 +3,7 @@
 use crate::cli::prelude::*;
 use crate::client::reports::{PlannedMove, REBALANCE_PREVIEW, RebalancePreview};
 
-pub(super) const MAKE_ROOM: &str = "add a broker or disk space in their rack, put a full directory into cordoned.log.dirs, or raise replica.replacement.disk.percent";
+pub(super) const MAKE_ROOM: &str = "add a broker or disk space in their rack, put the fullest of several directories into cordoned.log.dirs, or raise replica.replacement.disk.percent";
 
 /// The planned moves, as reported by any broker.
 pub(super) async fn read(cluster: &mut Cluster, report: &str) -> Outcome<RebalancePreview> {

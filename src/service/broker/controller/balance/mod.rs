@@ -175,7 +175,7 @@ fn not_replaced(gone: &BTreeMap<BrokerId, usize>) -> Option<Problem> {
     let problem = Message {
         fact: &format!(
             "{} cannot be moved off broker {first}, or off another broker that is gone or leaves. Either the partition has no leader, or no other \
-             broker is left or has room (replica.replacement.disk.percent)",
+             broker is left or has room (replica.replacement.disk.percent), or a drain waits for one in the same rack",
             count(replicas, "replica")
         ),
         consequence: "such a partition stays under-replicated",
@@ -349,7 +349,7 @@ fn under_way(image: &ClusterImage) -> usize {
 }
 
 /// Whether a broker is registered and can store records: its disks may have failed or be full.
-pub(super) fn takes_records(image: &ClusterImage, id: BrokerId) -> bool {
+fn takes_records(image: &ClusterImage, id: BrokerId) -> bool {
     image.brokers.get(&id).is_some_and(|live| live.takes_records())
 }
 
@@ -407,6 +407,7 @@ pub(in crate::broker) fn members(
             room_bytes: u64::MAX,
             room_replicas: usize::MAX,
             capacity_bytes: 0,
+            other_bytes: 0,
         }
     };
     ids.into_iter().map(member).collect()

@@ -6,7 +6,7 @@ use super::{members, placed};
 use crate::broker::admin::leaving::is_leaving;
 use crate::broker::controller::space::{Described, Space};
 use crate::config::Balancing;
-use crate::controller::balance::{self, Goal, Plan};
+use crate::controller::balance::{self, BrokerPolicy, Goal, Plan};
 use crate::metadata::image::ClusterImage;
 use crate::types::BrokerId;
 
@@ -39,8 +39,10 @@ impl Round {
             _ => Goal::Leave,
         };
 
+        let is_offline = |id: &BrokerId| !image.brokers.contains_key(id);
+        let is_offline_drained = image.broker_meta.keys().any(|id| is_offline(id) && is_leaving(image, *id));
         let goals = [
-            (Goal::Replace, &self.gone, !self.gone.is_empty()),
+            (Goal::Replace, &self.gone, !self.gone.is_empty() || is_offline_drained),
             (Goal::Back, &self.gone, self.is_back),
             (requested, none, true),
         ];
@@ -49,6 +51,13 @@ impl Round {
             let mut members = members(image, gone, leaves);
             let mut placed = placed(image, leaves);
             space.limit(&mut members, &mut placed);
+
+            // The replicas of a broker that runs can wait for their rack.
+            for member in members.iter_mut().filter(|member| member.part == BrokerPolicy::Leaves) {
+                if goal == Goal::Replace && !is_offline(&member.id) {
+                    member.part = BrokerPolicy::Keeps;
+                }
+            }
 
             let plan = balance::plan(&members, &placed, goal, most);
             if !plan.is_empty() {
