@@ -248,8 +248,12 @@ fn moves_to_ketcd_and_back(brokers: usize, log_dirs: &[&str]) {
     assert_eq!(after["committed offsets"]["new-group"], serde_json::json!([10_000, 10_000, 10_000]));
     let tools = Tools::on(back.first().bootstrap()).expect("installed");
     tools.run("FeatureCommand", &["--bootstrap-server", "@", "upgrade", "--release-version", "4.2"]);
-    let described = tools.run(SHARE_GROUPS, &["--bootstrap-server", "@", "--describe", "--group", "workers"]);
-    assert!(has_row(&described, &["workers", "jobs", "0", "35", "0"]), "{described}");
+    // The upgrade returns before Kafka's brokers have applied it.
+    harness::eventually_blocking("Kafka shows the share group's offset", || {
+        let described =
+            tools.run(SHARE_GROUPS, &["--bootstrap-server", "@", "--describe", "--group", "workers"]);
+        has_row(&described, &["workers", "jobs", "0", "35", "0"]).then_some(()).ok_or(described)
+    });
 }
 
 /// Prepares the data of a stopped ketcd for Kafka: a directory for each broker, with its logs in `log`.

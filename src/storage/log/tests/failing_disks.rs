@@ -184,7 +184,7 @@ fn segments_reserve_their_space_on_a_nearly_full_disk() {
     append_ok(disk.log(), batch(NOW, &[&[1; 30_000]]));
     fixture.storage.settle();
     let file = std::fs::metadata(disk.mounted.path().join("t-0/00000000000000000000.log")).unwrap();
-    assert!(file.len() > 100_000, "the file has space for more records: {}", file.len());
+    assert_eq!(file.len() - disk.log().size_bytes(), 16 << 10, "only a small extension takes space");
     assert!(file.blocks() * 512 >= file.len(), "{} blocks for {} bytes", file.blocks(), file.len());
 }
 
