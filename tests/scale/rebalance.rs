@@ -25,9 +25,10 @@ fn used_percent(disk: &Path) -> usize {
 #[test]
 fn rebalance_and_drain_fill_no_disk() {
     at_two_sizes(4, "small partitions", async |run| {
-        let (Ok(first), Ok(second)) = (MemoryDisk::mount("200m"), MemoryDisk::mount("200m")) else {
+        let Ok(first) = MemoryDisk::mount("200m") else {
             return skip("small disks need root");
         };
+        let second = MemoryDisk::mount("200m").unwrap();
         let settings = [
             &format!("replica.replacement.disk.percent={PERCENT_MAX}"),
             "delete.undo.ms=0",

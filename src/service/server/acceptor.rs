@@ -151,6 +151,7 @@ impl Acceptor {
         };
         let shared = self.shared.clone();
         let stop = runtime.stop.clone();
+        let handshakes = Arc::clone(&runtime.handshakes);
         let placement = Placement::new(self.runtimes.clone(), runtime.clone());
         let identification = self.listener.identification.clone();
         task::spawn_on(&runtime.handle, async move {
@@ -158,8 +159,14 @@ impl Acceptor {
             open.because = CloseLabel::Network;
             let Ok(stream) = prepare(stream) else { return };
             open.because = CloseLabel::Shutdown;
-            let secured =
-                stop.run_until_cancelled(identify::secure(stream, &identification, &connection.login)).await;
+            let secured = stop
+                .run_until_cancelled(identify::secure(
+                    stream,
+                    &identification,
+                    &connection.login,
+                    &handshakes,
+                ))
+                .await;
             let ending = match secured {
                 None => return,
                 Some(Err(ending)) => ending,

@@ -4,7 +4,10 @@ use std::io;
 use std::time::Duration;
 
 use rustls::pki_types::CertificateDer;
+use tokio::io::Interest;
 use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
 use super::close_reason::CloseEvent;
@@ -16,8 +19,28 @@ use crate::security::stream::{self, Stream};
 use crate::security::subject::subject;
 use crate::telemetry::labels::CloseLabel;
 
-/// Time limit for a TLS handshake, and for SASL authentication after it (rule X5).
+/// Time limit for the first bytes of a TLS handshake, for its rest, and for SASL authentication after it (rule X5).
 pub(super) const IDENTIFIED_WITHIN: Duration = Duration::from_secs(10);
+/// The handshakes that a data thread begins before it serves its other connections again.
+const HANDSHAKES_PER_ROUND: usize = 16;
+
+/// The clients that wait for a TLS handshake on one data thread.
+///
+/// After a restart, the signatures for all clients may take longer than [`IDENTIFIED_WITHIN`]. If they all began at once, each would run out
+/// of time behind the others, and come again. So they wait here, where their time does not count.
+#[derive(Debug)]
+pub(super) struct HandshakeQueue(Semaphore);
+
+impl HandshakeQueue {
+    pub(super) const fn new() -> Self {
+        Self(Semaphore::const_new(HANDSHAKES_PER_ROUND))
+    }
+
+    async fn wait(&self) {
+        let _permit = self.0.acquire().await;
+        tokio::task::yield_now().await;
+    }
+}
 
 /// The client of a new connection: anonymous, unless a certificate or SASL may identify it.
 pub(super) fn before_handshake(identification: &ListenerSecurity) -> Login {
@@ -34,17 +57,26 @@ pub(super) async fn secure(
     socket: TcpStream,
     identification: &ListenerSecurity,
     login: &Login,
+    queue: &HandshakeQueue,
 ) -> Result<Stream, CloseEvent> {
     let Some(tls) = &identification.tls else { return Ok(stream::Plain(socket)) };
-    let handshake = TlsAcceptor::from(tls.config()).accept(socket);
-    let stream = match tokio::time::timeout(IDENTIFIED_WITHIN, handshake).await {
-        Ok(Ok(stream)) => stream,
-        Ok(Err(error)) => return Err(handshake_failed(&error)),
-        Err(_) => {
-            let what = format!("no TLS handshake within {IDENTIFIED_WITHIN:?}");
-            return Err(CloseEvent::logged(CloseLabel::NotAuthenticated, what, "check that client"));
-        }
+    let too_slow = |_| {
+        let what = format!("no TLS handshake within {IDENTIFIED_WITHIN:?}");
+        CloseEvent::logged(CloseLabel::NotAuthenticated, what, "check that client")
     };
+
+    let first_bytes = timeout(IDENTIFIED_WITHIN, socket.readable()).await.map_err(too_slow)?;
+    first_bytes.map_err(|error| handshake_failed(&error))?;
+    queue.wait().await;
+    // A client that has given up meanwhile needs no signature.
+    if socket.ready(Interest::READABLE).await.is_ok_and(|ready| ready.is_read_closed()) {
+        return Err(CloseEvent::quiet(CloseLabel::Network));
+    }
+
+    let handshake = TlsAcceptor::from(tls.config()).accept(socket);
+    let ended = timeout(IDENTIFIED_WITHIN, handshake).await.map_err(too_slow)?;
+    let stream = ended.map_err(|error| handshake_failed(&error))?;
+
     if !identification.needs_sasl {
         let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
         let principal = principal(certificate, &identification.principals)?;
@@ -97,7 +129,27 @@ fn handshake_failed(error: &io::Error) -> CloseEvent {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
+    use crate::types::task;
+
+    #[tokio::test]
+    async fn other_connections_are_served_while_many_clients_wait_for_handshakes() {
+        let queue = Arc::new(HandshakeQueue::new());
+        let begin = |_| {
+            let queue = Arc::clone(&queue);
+            task::spawn(async move { queue.wait().await })
+        };
+        let clients: Vec<_> = (0..1_000).map(begin).collect();
+
+        task::spawn(tokio::task::yield_now()).await.unwrap();
+        assert!(clients.iter().filter(|client| client.is_finished()).count() < 100);
+
+        for client in clients {
+            client.await.unwrap();
+        }
+    }
 
     #[test]
     fn only_client_without_certificate_is_anonymous() {

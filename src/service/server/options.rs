@@ -89,7 +89,7 @@ impl ServerOptions {
     pub fn new(listeners: Vec<ListenerOptions>) -> Self {
         Self {
             listeners,
-            data_threads: std::thread::available_parallelism().map_or(1, usize::from),
+            data_threads: 1,
             request_bytes_max: 100 << 20,
             queued_bytes_max: 512 << 20,
             requests_in_flight_max: 32,

@@ -13,6 +13,7 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
+use super::identify::HandshakeQueue;
 use super::listener::ServerError;
 use super::load::{Load, ThreadTimes};
 use super::options::ServerOptions;
@@ -33,6 +34,7 @@ pub(super) struct DataRuntime {
     pub(super) connections: Arc<AtomicUsize>,
     /// Cancelled to end its connections. One per runtime, so that connections of different threads share no lock.
     pub(super) stop: CancellationToken,
+    pub(super) handshakes: Arc<HandshakeQueue>,
     /// Notified when a connection runs on it.
     traffic: Arc<Notify>,
     /// Its thread waits for a disk that hangs, and gets no connections.
@@ -193,6 +195,7 @@ impl DataRuntime {
             connections: Arc::default(),
             stop: CancellationToken::new(),
             traffic,
+            handshakes: Arc::new(HandshakeQueue::new()),
             is_blocked: AtomicBool::new(false),
             thread,
         })

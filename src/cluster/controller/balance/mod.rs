@@ -139,6 +139,10 @@ pub fn plan(members: &[Member], partitions: &[PartitionAssignment], goal: Goal, 
         }
         draft.even_replicas_by_size();
         if goal == Goal::Spread {
+            // A replica that has moved to another rack may have made way for one that shares a node.
+            while draft.spread_over_nodes() {
+                draft.even_replicas_by_size();
+            }
             draft.exchange_between_disks();
         }
         if !draft.is_full() {
@@ -378,8 +382,9 @@ impl<'a> Draft<'a> {
     }
 
     /// Moves replicas that are on the same node to nodes that the partition uses less: from the broker with the most replicas to that with
-    /// the fewest.
-    fn spread_over_nodes(&mut self) {
+    /// the fewest. Returns whether any has moved.
+    fn spread_over_nodes(&mut self) -> bool {
+        let mut has_moved = false;
         for index in 0..self.partitions.len() {
             while self.is_open(index) {
                 let replicas = self.replicas_of(index);
@@ -395,8 +400,10 @@ impl<'a> Draft<'a> {
                 );
                 let Some((from, to)) = best else { break };
                 self.replace(index, from, to);
+                has_moved = true;
             }
         }
+        has_moved
     }
 
     fn may_move(&self, index: usize, from: BrokerId, to: BrokerId) -> bool {

@@ -373,8 +373,8 @@ proptest! {
     }
 
     #[test]
-    fn partitions_spread_over_no_fewer_racks_than_before((members, partitions) in cluster()) {
-        prop_assume!(members.iter().all(|member| member.part == BrokerPolicy::Takes));
+    fn partitions_spread_over_no_fewer_racks_than_before((mut members, partitions) in cluster()) {
+        members.iter_mut().for_each(|member| member.part = BrokerPolicy::Takes);
         let plan = plan(&members, &partitions, Goal::Spread, usize::MAX);
         let racks = members.iter().map(|member| &member.location.rack).collect::<BTreeSet<_>>().len();
         for placed in applied(&partitions, &plan) {
@@ -384,7 +384,6 @@ proptest! {
 
     #[test]
     fn without_racks_partitions_spread_over_as_many_nodes_as_possible((mut members, partitions) in cluster()) {
-        prop_assume!(members[0].location.node.is_some());
         members.iter_mut().for_each(|member| (member.location.rack, member.part) = (None, BrokerPolicy::Takes));
         let nodes = |ids: &[BrokerId]| {
             members.iter().filter(|it| ids.contains(&it.id)).map(|it| &it.location.node).collect::<BTreeSet<_>>().len()

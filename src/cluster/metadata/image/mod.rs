@@ -179,6 +179,10 @@ impl ClusterImage {
         self.topics.get(&topic)?.partition(index)
     }
 
+    pub fn is_in_sync(&self, (topic, index): (TopicId, i32), broker: BrokerId) -> bool {
+        self.partition(topic, index).is_some_and(|state| state.isr.iter().any(|entry| entry.id == broker))
+    }
+
     pub fn partition_mut(&mut self, topic: TopicId, index: i32) -> Option<&mut Arc<PartitionImage>> {
         Arc::make_mut(self.topics.get_mut(&topic)?).partitions.get_mut(usize::try_from(index).ok()?)
     }

@@ -66,7 +66,11 @@ fn plan(image: &ClusterImage, space: &mut Space<'_>, drained: Option<BrokerId>) 
         let copies = after.replicas.iter().filter(|id| !before.replicas.contains(id)).count();
         (copies > 0).then(|| before.move_to(after.replicas.clone(), copies))
     });
+    let has_more_rounds = !last.moves.is_empty();
     let plan = Plan { moves: changed.collect(), ..last };
+    if has_more_rounds {
+        return (plan, Vec::new());
+    }
 
     after.retain(|placed| drained.is_none_or(|id| placed.replicas.contains(&id)));
     // Room is not what a silent broker lacks.

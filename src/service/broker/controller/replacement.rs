@@ -33,6 +33,10 @@ impl OfflineSince {
         }
         self.gone = gone;
     }
+
+    pub fn duration_of(&self, id: BrokerId, now: Duration) -> Duration {
+        self.since.get(&id).map_or(Duration::ZERO, |since| now.saturating_sub(*since))
+    }
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use crate::broker::context::partitions::PartitionId;
 use crate::broker::peers::{AtLatestVersion, Peers};
 use crate::client::reports::PlannedDisk;
-use crate::controller::balance::{BrokerPolicy, Member, PartitionAssignment};
+use crate::controller::balance::{BrokerPolicy, Member, PartitionAssignment, Plan};
 use crate::log::LogOptions;
 use crate::metadata::image::ClusterImage;
 use crate::protocol::messages::log_dirs::{DescribeLogDirsRequest, DescribedLogDir};
@@ -145,12 +145,53 @@ impl<'a> Space<'a> {
         }
     }
 
+    /// Leaves moves to later rounds if they fit only as long as their brokers do not share a file system. A move alone always fits.
+    pub fn defer_for_shared_disks(
+        &self,
+        members: &[Member],
+        partitions: &[PartitionAssignment],
+        plan: &mut Plan,
+    ) {
+        let owed = self.owed(partitions);
+        let mut given: Vec<(BrokerId, u64)> = Vec::new();
+
+        for (position, one) in plan.moves.iter().enumerate() {
+            let partition = (one.topic, one.partition);
+            let size = self.size_of(partition);
+            let is_taker = |member: &&Member| {
+                one.replicas.contains(&member.id) && !self.is_assigned(partition, member.id)
+            };
+            let fits = |taker: &Member| {
+                let of_others =
+                    owed.iter().filter(|(id, _)| **id != taker.id).map(|(id, owed)| (*id, owed.bytes));
+                let arriving = of_others
+                    .chain(given.iter().copied())
+                    .filter(|(id, _)| self.may_share_disk(*id, taker.id));
+                size + arriving.map(|(_, bytes)| bytes).sum::<u64>() < taker.room_bytes
+            };
+
+            if !members.iter().filter(is_taker).all(fits) {
+                plan.moves.truncate(position);
+                plan.leaders.clear();
+                return;
+            }
+            given.extend(members.iter().filter(is_taker).map(|taker| (taker.id, size)));
+        }
+    }
+
+    /// Kafka's protocol names no file system, so all those of one size on one machine may be the same.
+    fn may_share_disk(&self, one: BrokerId, other: BrokerId) -> bool {
+        let machine = |id| self.image.brokers.get(&id).map(|live| &live.boot_id);
+        let sizes = |id| self.disks.get(&id).into_iter().flatten().map(|disk| disk.total_bytes);
+        machine(one) == machine(other) && sizes(one).any(|size| sizes(other).any(|it| it == size))
+    }
+
     /// What each broker has yet to create and fetch for its replicas outside of the ISR: new ones, and those of a replaced disk.
     fn owed(&self, partitions: &[PartitionAssignment]) -> BTreeMap<BrokerId, Amount> {
         let mut all: BTreeMap<_, Amount> = BTreeMap::new();
         for placed in partitions {
             let partition = (placed.topic, placed.partition);
-            for id in placed.replicas.iter().filter(|id| !self.is_in_sync(partition, **id)) {
+            for id in placed.replicas.iter().filter(|id| !self.image.is_in_sync(partition, **id)) {
                 let held =
                     self.disks.get(id).into_iter().flatten().find_map(|disk| disk.logs.get(&partition));
                 let owed = all.entry(*id).or_default();
@@ -159,10 +200,6 @@ impl<'a> Space<'a> {
             }
         }
         all
-    }
-
-    fn is_in_sync(&self, (topic, index): PartitionId, id: BrokerId) -> bool {
-        self.image.partition(topic, index).is_some_and(|state| state.isr.iter().any(|entry| entry.id == id))
     }
 
     fn is_assigned(&self, (topic, index): PartitionId, id: BrokerId) -> bool {
@@ -212,11 +249,63 @@ fn set_log(disks: &mut [Disk], partition: PartitionId, size: Option<u64>) {
 
 #[cfg(test)]
 mod tests {
+    use uuid::Uuid;
+
     use super::*;
+    use crate::broker::controller::balance::{members, placed};
+    use crate::controller::balance::{Goal, plan};
+    use crate::metadata::image::{BrokerImage, PartitionImage, ReplicaEntry};
+    use crate::types::{BrokerEpoch, TopicId};
 
     #[test]
     fn added_directory_has_room_until_a_full_one_gets_the_next_log() {
         let beside_full = |logs| common_room(&[Amount { logs: 5, bytes: 10 }, Amount { logs, bytes: 900 }]);
         assert_eq!([0, 4, 5].map(beside_full), [(900, 5), (900, 1), (10, usize::MAX)]);
+    }
+
+    /// The moves that begin at once when broker 1 leaves with four logs of 3 GB, and brokers 2 and 3 each see room for two.
+    fn moves_at_once(machines: [&str; 3]) -> usize {
+        const GB: u64 = 1_000_000_000;
+        let topic = TopicId::new(Uuid::from_u128(1)).unwrap();
+        let first = ReplicaEntry { id: BrokerId(1), epoch: BrokerEpoch(1) };
+        let mut image = ClusterImage::default();
+        for (id, machine) in (1..).map(BrokerId).zip(machines) {
+            image.brokers.insert(
+                id,
+                BrokerImage { boot_id: machine.into(), ..BrokerImage::of(id, first.epoch) }.into(),
+            );
+        }
+        let state = PartitionImage {
+            leader: Some(first),
+            replicas: vec![first.id],
+            isr: vec![first],
+            ..PartitionImage::assigned(Vec::new())
+        };
+        image.put_topic(topic, 1, vec![state; 4]);
+
+        let mut space = Space::new(&image, &Vec::new(), 90);
+        let disk = Disk {
+            path: String::new(),
+            total_bytes: 10 * GB,
+            used_bytes: GB,
+            is_cordoned: false,
+            logs: [].into(),
+        };
+        space.disks = [2, 3].map(|id| (BrokerId(id), vec![disk.clone()])).into();
+        space.sizes = (0..4).map(|index| ((topic, index), 3 * GB)).collect();
+
+        let leaves = &|id| id == first.id;
+        let mut members = members(&image, &BTreeSet::new(), leaves);
+        let mut placed = placed(&image, leaves);
+        space.limit(&mut members, &mut placed);
+        let mut plan = plan(&members, &placed, Goal::Leave, 10);
+        space.defer_for_shared_disks(&members, &placed, &mut plan);
+        plan.moves.len()
+    }
+
+    #[test]
+    fn brokers_that_may_share_a_file_system_use_its_room_once() {
+        assert_eq!(moves_at_once(["a", "b", "c"]), 4);
+        assert_eq!(moves_at_once(["a", "b", "b"]), 2);
     }
 }

@@ -1,4 +1,4 @@
-//! What the two workers of a shard are told, and their failures.
+//! The changes of partitions that wait for the two workers of a shard, and the failures that those report.
 //!
 //! A partition has one worker at a time. It begins at the live one, and only the worker that has it passes it on.
 

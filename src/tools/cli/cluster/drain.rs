@@ -81,9 +81,8 @@ pub async fn run(args: DrainArgs) -> Outcome {
     let report = DRAIN_PREVIEW.name_for(broker);
     if args.dry_run {
         let plan = preview::read(&mut cluster, &report).await?;
-        return args.common.output.print(&plan, |format| {
-            copies(&plan) + preview::moves(&plan.moves, format) + preview::disks(&plan, format)
-        });
+        let moves = preview::moves(&plan.moves, args.common.output.format);
+        return preview::print(&plan, args.common.output, copies(&plan) + moves);
     }
     // Earlier versions have no plan.
     let plan = if replicas { preview::read(&mut cluster, &report).await.ok() } else { None };
@@ -151,7 +150,7 @@ fn copies(plan: &RebalancePreview) -> Screen {
 
 /// Fails if nothing moves any more, because no disk has room for the remaining replicas.
 async fn check_room(cluster: &mut Cluster, broker: i32) -> Outcome {
-    let Ok(plan) = preview::read(cluster, &DRAIN_PREVIEW.name_for(broker)).await else { return Ok(()) };
+    let Ok(plan) = preview::poll(cluster, &DRAIN_PREVIEW.name_for(broker)).await else { return Ok(()) };
     let Some(first) = plan.left_out.first() else { return Ok(()) };
     if plan.moving > 0 || plan.partitions > 0 || !plan.unmeasured.is_empty() {
         return Ok(());

@@ -1,7 +1,10 @@
 //! Reads and prints what a rebalance or a drain would move.
 
+use std::time::Duration;
+
 use crate::cli::prelude::*;
 use crate::client::reports::{PlannedMove, REBALANCE_PREVIEW, RebalancePreview};
+use crate::types::Clock;
 
 pub(super) const MAKE_ROOM: &str = "add a broker or disk space in their rack, put the fullest of several directories into cordoned.log.dirs, or raise replica.replacement.disk.percent";
 
@@ -16,6 +19,20 @@ pub(super) async fn read(cluster: &mut Cluster, report: &str) -> Outcome<Rebalan
         }
     }
     Err(last)
+}
+
+/// As [`read`], for a command that waits. A preview visits all logs of all brokers, so a slow one is followed by a longer pause.
+pub(super) async fn poll(cluster: &mut Cluster, report: &str) -> Outcome<RebalancePreview> {
+    const PAUSE_FACTOR: u32 = 10;
+    const PAUSE_MAX: Duration = Duration::from_secs(10);
+
+    let begun = Clock::system().elapsed();
+    let preview = read(cluster, report).await?;
+    if preview.moving > 0 {
+        let took = Clock::system().elapsed() - begun;
+        tokio::time::sleep(PAUSE_MAX.min(took * PAUSE_FACTOR)).await;
+    }
+    Ok(preview)
 }
 
 async fn read_from(cluster: &mut Cluster, id: i32, report: &str) -> Outcome<RebalancePreview> {
@@ -36,13 +53,18 @@ pub(super) fn moves(moves: &[PlannedMove], format: Format) -> Screen {
         .render(format)
 }
 
-/// Each disk before and after the moves, and what does not fit. `-o plain` has only one table, so it gets nothing.
+/// Prints `head` and then [`disks`]. The output of `-o plain` has only one table, so there they go to stderr.
+pub(super) fn print(preview: &RebalancePreview, to: OutputArgs, head: Screen) -> Outcome {
+    if to.format == Format::Plain {
+        output::messages(&disks(preview, Format::Table));
+        return output::text(&head);
+    }
+    to.print(preview, |format| head + disks(preview, format))
+}
+
+/// Each disk before and after the moves, and what does not fit.
 pub(super) fn disks(preview: &RebalancePreview, format: Format) -> Screen {
     let mut screen = Screen::default();
-    if format == Format::Plain {
-        return screen;
-    }
-
     if !preview.disks.is_empty() {
         let table =
             Table::new(&["BROKER", "DIRECTORY", "SIZE", "BEFORE", "AFTER"]).rows(&preview.disks, |it| {

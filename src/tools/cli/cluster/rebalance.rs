@@ -40,15 +40,16 @@ pub async fn run(args: RebalanceArgs) -> Outcome {
         cluster.alter_configs(&Resource::AllBrokers, [(REBALANCE, Some("true"))]).await?;
     }
     let Some(limit) = args.wait else {
-        return args.common.output.print(&before, |format| {
-            Screen::line(sentence(&before, args.dry_run))
-                + preview::moves(&before.moves, format)
-                + preview::disks(&before, format)
-        });
+        let moves = preview::moves(&before.moves, args.common.output.format);
+        return preview::print(
+            &before,
+            args.common.output,
+            Screen::line(sentence(&before, args.dry_run)) + moves,
+        );
     };
     let mut progress = Progress::default();
     let done = retry(limit, async || {
-        let now = preview::read(&mut cluster, REBALANCE_PREVIEW.name).await?;
+        let now = preview::poll(&mut cluster, REBALANCE_PREVIEW.name).await?;
         if !now.asked {
             return Ok(now);
         }
@@ -61,7 +62,7 @@ pub async fn run(args: RebalanceArgs) -> Outcome {
     let mut done = done.await?;
     done.disks = changes_of_disks(&before.disks, &done.disks);
     let result = if done.partitions_left_out == 0 { "replicas and leaders are balanced" } else { UNEVEN };
-    args.common.output.print(&done, |format| Screen::line(result) + preview::disks(&done, format))
+    preview::print(&done, args.common.output, Screen::line(result))
 }
 
 /// What the moves have changed. The used space does not show it yet, because the files of removed replicas stay for a minute.

@@ -53,7 +53,7 @@ const TOPICS_PER_IDLE: f64 = 5_000.0;
 const BUSY: Duration = Duration::from_millis(200);
 /// New brokers get replicas once the set of brokers has not changed for this time.
 const SETTLED: Duration = Duration::from_secs(30);
-/// A broker that left is unregistered after this time. One that only restarted is back by then, and stays empty.
+/// A leaving broker counts as gone after this time offline. One that only restarts is back by then.
 const GONE: Duration = Duration::from_secs(60);
 /// With the default `file.delete.delay.ms`, the space of a removed replica is free after this time.
 const FILES_DELETED: Duration = Duration::from_secs(70);
@@ -146,7 +146,10 @@ async fn round(balancer: &Balancer, memory: &mut BalancerState) -> (Duration, Op
     if !keys.is_rebalancing() && !is_back && counts.is_empty() {
         return (IDLE, None);
     }
-    let gone = gone.iter().copied().filter(|id| counts.contains_key(id)).collect();
+
+    let now = balancer.cx.clock.elapsed();
+    let is_gone = |id: &BrokerId| gone.contains(id) || memory.absences.duration_of(*id, now) >= GONE;
+    let gone = counts.keys().copied().filter(is_gone).collect();
     let shrinking = memory.shrunk_at.keys().copied().collect();
     match move_replicas(balancer, &image, &Round { keys, gone, is_back, shrinking }).await {
         Some(pause) => (pause, None),

@@ -24,7 +24,7 @@ pub(super) struct Round {
 
 pub(super) struct NextPlan {
     pub plan: Plan,
-    /// There is nothing to do, and waiting will not change that.
+    /// A rebalance has nothing to do, and waiting will not change that.
     pub is_finished: bool,
 }
 
@@ -39,10 +39,8 @@ impl Round {
             _ => Goal::Leave,
         };
 
-        let is_offline = |id: &BrokerId| !image.brokers.contains_key(id);
-        let is_offline_drained = image.broker_meta.keys().any(|id| is_offline(id) && is_leaving(image, *id));
         let goals = [
-            (Goal::Replace, &self.gone, !self.gone.is_empty() || is_offline_drained),
+            (Goal::Replace, &self.gone, !self.gone.is_empty()),
             (Goal::Back, &self.gone, self.is_back),
             (requested, none, true),
         ];
@@ -52,19 +50,22 @@ impl Round {
             let mut placed = placed(image, leaves);
             space.limit(&mut members, &mut placed);
 
-            // The replicas of a broker that runs can wait for their rack.
+            // The replicas of a broker that runs or restarts can wait for their rack.
             for member in members.iter_mut().filter(|member| member.part == BrokerPolicy::Leaves) {
-                if goal == Goal::Replace && !is_offline(&member.id) {
+                if goal == Goal::Replace && !gone.contains(&member.id) {
                     member.part = BrokerPolicy::Keeps;
                 }
             }
 
-            let plan = balance::plan(&members, &placed, goal, most);
+            let mut plan = balance::plan(&members, &placed, goal, most);
             if !plan.is_empty() {
+                space.defer_for_shared_disks(&members, &placed, &mut plan);
                 return NextPlan { plan, is_finished: false };
             }
         }
-        NextPlan { plan: Plan::default(), is_finished: !self.may_fit_later(image, &space, requested) }
+
+        let is_finished = self.keys.is_rebalancing() && !self.may_fit_later(image, &space, requested);
+        NextPlan { plan: Plan::default(), is_finished }
     }
 
     /// Whether a move waits for a broker to describe its disks, or to delete files.

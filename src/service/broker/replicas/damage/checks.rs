@@ -63,13 +63,9 @@ impl Check {
     /// Whether the `asker` is about to cut its log, or fetches the records again.
     fn is_in_repair(&self, image: &ClusterImage, id: PartitionId, asker: BrokerId, now: Duration) -> bool {
         let is_assigned = image.partition(id.0, id.1).is_some_and(|state| state.replicas.contains(&asker));
-        let is_fetching = is_assigned && image.brokers.contains_key(&asker) && !is_in_sync(image, id, asker);
+        let is_fetching = is_assigned && image.brokers.contains_key(&asker) && !image.is_in_sync(id, asker);
         self.is_agreed && (is_fetching || now < self.asked_at + LEAVES_WITHIN)
     }
-}
-
-fn is_in_sync(image: &ClusterImage, (topic, index): PartitionId, broker: BrokerId) -> bool {
-    image.partition(topic, index).is_some_and(|state| state.isr.iter().any(|entry| entry.id == broker))
 }
 
 pub(super) fn leader_of(cx: &BrokerContext, partition: &Partition) -> Option<BrokerId> {
@@ -119,7 +115,7 @@ impl Replicas {
         });
         let check = usable.unwrap_or_else(|| Check::begin(log, question.offsets.clone(), now));
 
-        let must_wait = is_in_sync(&image, id, question.asker)
+        let must_wait = image.is_in_sync(id, question.asker)
             && checks.iter().any(|(other, check)| check.is_in_repair(&image, id, *other, now));
         let is_agreed =
             check.outcome() == Some(true) && !must_wait && !self.is_needed_for_writes(&image, question);
