@@ -82,7 +82,7 @@ metadata: build-needs etcd
 
 # Test broker processes: outage of etcd, kill -9, full disk, system calls, exit codes.
 process: build-needs etcd
-	@$(SETUP)/strace.sh
+	@for peer in strace faketime python; do $(SETUP)/$$peer.sh || exit 1; done
 	@$(TEST) process
 
 # Test real clients and Apache Kafka's tools against the binary.

@@ -29,7 +29,7 @@ async fn writes_after_the_lease(acks1: &str) -> Vec<i16> {
 }
 
 #[tokio::test]
-async fn leader_without_a_lease_accepts_only_acks_all() {
+async fn leader_without_a_lease_accepts_only_acks_all_if_configured_to_reject() {
     assert_eq!(writes_after_the_lease("reject").await, [ErrorCode::NotLeaderOrFollower.code(), 0]);
 }
 

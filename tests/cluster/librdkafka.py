@@ -230,11 +230,6 @@ def everything(bootstrap, topic, partitions, first, per_second, rack):
             return
 
 
-def is_offset_fetch_at_old_coordinator(error):
-    """If the coordinator moves right after an assignment, librdkafka does not ask again and reads nothing (its issue 5586)."""
-    return error is not None and error.code() == KafkaError.NOT_COORDINATOR and "Failed to fetch committed offsets" in error.str()
-
-
 def member(bootstrap, topic, group, name):
     client = f"{group}/{name}"
     note_client(client)
@@ -264,9 +259,6 @@ def member(bootstrap, topic, group, name):
                     note(client, "commit", state="unknown", partition=partition.partition, offset=partition.offset)
                 if error.args[0].fatal():
                     note(client, "error", why=f"commit: {error}")
-        if any(is_offset_fetch_at_old_coordinator(message.error()) for message in messages):
-            consumer.unsubscribe()
-            consumer.subscribe([topic], on_assign=assigned)
         sys.stdout.flush()
         try:
             command = commands.get_nowait()

@@ -41,7 +41,7 @@ async fn member_that_does_not_vote_is_reported(server: &mut Server) {
     let learner = MemberAddOptions::new().with_is_learner();
     server.client().await.member_add([peer.clone()], Some(learner)).await.unwrap();
     broker
-        .until("the member", |metadata| metadata.etcd_database().weak_members.concat().contains(&peer))
+        .until("the member", |metadata| metadata.etcd_database().members.weak.concat().contains(&peer))
         .await;
 }
 

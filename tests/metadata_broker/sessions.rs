@@ -15,6 +15,7 @@ crate::on_every_server!(
     graceful_stop_ends_session_at_once,
     fast_restart_ends_old_session_and_registers_again,
     registration_waits_until_session_of_dead_broker_with_same_id_ends,
+    broker_that_runs_the_store_does_not_wait_for_its_session_of_the_last_boot,
     duplicate_broker_id_is_refused_with_host_of_its_holder,
     registration_of_intact_broker_keeps_its_intact_epoch,
     disk_that_lacks_the_last_registration_is_not_intact,
@@ -73,6 +74,17 @@ async fn registration_waits_until_session_of_dead_broker_with_same_id_ends(serve
     })
     .await;
     assert!(successor.metadata.session().broker_epoch > first);
+}
+
+async fn broker_that_runs_the_store_does_not_wait_for_its_session_of_the_last_boot(server: &mut Server) {
+    let endpoint = server.endpoint();
+    let first = Broker::start(&endpoint, 1).await.metadata.session().broker_epoch;
+
+    let rebooted = in_time(Broker::start_with(&endpoint, 1, |options| {
+        options.registration.boot_id = "another".into();
+        options.runs_embedded_store = true;
+    }));
+    assert!(rebooted.await.metadata.session().broker_epoch > first);
 }
 
 async fn duplicate_broker_id_is_refused_with_host_of_its_holder(server: &mut Server) {

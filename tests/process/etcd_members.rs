@@ -5,9 +5,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use etcd_client::Client;
-use harness::etcd::Release;
+use harness::etcd::{Options, Release};
 use harness::program::{self, ketcd};
-use harness::{Broker, Ports, Process, directory, eventually, eventually_blocking};
+use harness::{Broker, Etcd, Ports, Process, directory, eventually, eventually_blocking};
 use ketcd::metadata::etcd::member_data::MemberData;
 use tokio::net::TcpSocket;
 
@@ -140,4 +140,48 @@ fn member_that_lost_its_data_is_reported_and_joins_again() {
     let (_member, said) = start(&program, folder.path(), first, 2, "1m");
     assert!(said.contains("joins the running cluster"), "{said}");
     eventually_blocking("the member is back", || health(&node).contains("  healthy"));
+}
+
+async fn three_members() -> Option<Etcd> {
+    or_skip(Etcd::start_with(Options { hosts: vec![Default::default(); 3], ..Options::default() }).await)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn broker_waits_for_its_old_lease_although_new_leaders_of_etcd_renew_it() {
+    const RENEWED_FOR: Duration = Duration::from_secs(9);
+
+    let Some(etcd) = three_members().await else { return };
+    let data = directory();
+    let mut broker =
+        Broker::on_etcd(data.path(), &etcd.endpoint(), &["node.id=1", "etcd.session.ttl=5s"]).started();
+    broker.kill();
+    // As after a reboot, nothing proves that the lease was this broker's.
+    std::fs::remove_file(data.path().join("etcd-session.json")).unwrap();
+
+    let from = broker.line_count();
+    broker.spawn();
+    let begun = std::time::Instant::now();
+    eventually("elections have renewed the lease beyond its time", async || {
+        let leader = etcd.leader().await;
+        let next =
+            etcd.client_of((leader + 1) % 3).await.status().await.unwrap().header().unwrap().member_id();
+        etcd.client_of(leader).await.move_leader(next).await.is_ok() && begun.elapsed() > RENEWED_FOR
+    })
+    .await;
+    broker.wait_until_it_serves(from);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn endpoint_of_a_replaced_member_is_a_warning_that_names_the_setting() {
+    let Some(etcd) = three_members().await else { return };
+    let data = directory();
+    let old = Ports::reserve();
+    let endpoints = format!("{},http://{}", etcd.endpoint().rsplit_once(',').unwrap().0, old.address());
+    let broker = Broker::on_etcd(data.path(), &endpoints, &[]).started();
+
+    eventually("the warning", async || {
+        let health = broker.run(&["cluster", "health"]);
+        health.code == 0 && health.stdout.contains(&format!("etcd.endpoints has http://{}", old.address()))
+    })
+    .await;
 }

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use harness::program::ketcd;
-use harness::{Broker, TIMEOUT, directory};
+use harness::{Broker, TIMEOUT, directory, eventually};
 use ketcd::client::messages::{DescribeAclsRequest, SaslHandshakeRequest};
 use ketcd::client::{BrokerConn, StrBytes};
 use ketcd::security::client::{ClientSecurity, ClientSettings};
@@ -82,4 +82,22 @@ fn filters_and_lines_name_a_module_by_its_path_in_the_library() {
 
     let chosen = node.lines_with(0, "target=ketcd::log::") + node.lines_with(0, "target=ketcd::metadata::");
     assert_eq!(node.lines_with(0, " target="), chosen, "{}", node.output());
+}
+
+#[tokio::test]
+async fn broker_serves_and_stops_while_nobody_reads_its_log() {
+    let folder = directory();
+    let pipe = folder.path().join("stderr");
+    // The broker inherits both ends of a pipe that is full already.
+    let script = r#"mkfifo "$0" && exec 2<>"$0" && { dd if=/dev/zero of="$0" oflag=nonblock 2>/dev/null; exec "$@"; }"#;
+    let mut broker = Broker::dev(&folder.path().join("data"), &["--log-level", "debug"]).under(&[
+        "sh",
+        "-c",
+        script,
+        pipe.to_str().unwrap(),
+    ]);
+    broker.spawn();
+
+    eventually("the broker serves", async || broker.run(&["topic", "create", "t"]).code == 0).await;
+    assert!(broker.stop().success());
 }

@@ -170,3 +170,24 @@ async fn brokers_are_taken_over_one_by_one() {
     let leader = leader_in_sync(&brokers).await;
     assert_eq!(read_at_least(150, &leader, "t").await.len(), 150);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restore_without_a_name_stops_if_etcd_has_the_cluster_under_another_and_otherwise_warns() {
+    let Some(mut etcd) = or_skip(Etcd::start(Release::Current).await) else { return };
+    let data = directory();
+    let endpoint = etcd.endpoint();
+    let mut broker = Broker::on_etcd(data.path(), &endpoint, &["cluster.name=prod"]).started();
+    eventually("the copy is written", async || data.path().join("ketcd-metadata").exists()).await;
+    broker.stop();
+
+    let restore =
+        ["meta", "restore", data.path().to_str().unwrap(), "--etcd", &endpoint, "--replace", "--yes"];
+    let (code, text) = ketcd(&restore);
+    assert!(code == 1 && text.contains("--cluster prod"), "{text}");
+    assert_eq!(etcd.keys("/ketcd/dev/").await, []);
+
+    etcd.kill();
+    etcd.restart_empty().await;
+    let (code, text) = ketcd(&restore);
+    assert!(code == 0 && text.contains("warning: without --cluster"), "{text}");
+}

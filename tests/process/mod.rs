@@ -2,6 +2,7 @@
 
 mod admin_port;
 mod certificates;
+mod clocks;
 mod crash;
 mod data_commands;
 mod doctor;

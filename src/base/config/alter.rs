@@ -15,6 +15,7 @@ use super::registry::{
 };
 use super::value::{self, Value};
 use crate::types::{TopicName, enumeration};
+use crate::warn;
 
 const READ_ONLY: &str = "Cannot update these configs dynamically: ";
 
@@ -271,6 +272,11 @@ fn apply(
             && Some(text.as_str()) != key.default
         {
             return Err(AlterError::refused(key.name, hint));
+        }
+        if let Support::NoEffect(reason) = key.tier
+            && Some(text.as_str()) != key.default
+        {
+            warn!(key = key.name, reason, "a client sets a key that has no effect");
         }
         after.insert(key.name.to_owned(), text);
     }

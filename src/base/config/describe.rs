@@ -110,7 +110,11 @@ impl Config {
             }
             row
         };
-        GROUP_KEYS.iter().map(row).collect()
+        GROUP_KEYS
+            .iter()
+            .filter(|key| key.takes_effect() || overrides.contains_key(key.name))
+            .map(row)
+            .collect()
     }
 
     /// Returns the row of a key that a topic or group can set itself: the source is then `own`.

@@ -37,7 +37,7 @@ pub use problem::{ConfigErrors, Problem};
 pub use registry::{
     AdvertisedListener, Balancing, BrokerConfig, CleanerConfig, CompressionType, ConnectionLimits,
     DEAD_LETTER_TOPIC, DeadLetterConfig, DeadLetterTopic, DeliveryRules, EtcdConfig, EtcdEndpoints,
-    GroupConfig, ListenerConfig, OffsetReset, Range, RemoteLimits, ReplicationConfig, ShareConfig,
-    StoreConfig, TopicConfig, TransactionConfig,
+    GroupConfig, ListenerConfig, OffsetReset, OutageAcks, Range, RemoteLimits, ReplicationConfig,
+    ShareConfig, StoreConfig, TopicConfig, TransactionConfig,
 };
 pub use sources::origin::{Entry, Mode, Origin, ReadText};

@@ -50,6 +50,8 @@ metrics! {
     CONNECTIONS_ACCEPTED = counter ketcd_server_connections_accepted;
     /// Connections that could not be accepted, mostly because no file descriptor was free
     ACCEPT_ERRORS = counter ketcd_server_accept_errors;
+    /// Lines of the broker's log that were dropped, because its stderr was not read in time
+    LOG_LINES_DROPPED = counter ketcd_stderr_dropped_lines;
     /// Handlers that panicked; each closed its connection
     HANDLER_PANICS = counter ketcd_server_handler_panics;
     /// Requests with bytes after their last field, which were ignored

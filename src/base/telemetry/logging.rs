@@ -16,6 +16,7 @@ use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, reload};
 
+use super::stderr;
 use crate::types::text::{needs_escape, printable, printable_json};
 
 /// The format of a line (`log.format`).
@@ -43,6 +44,8 @@ pub enum LoggingError {
     /// The log of this process was already set up.
     #[error("logging is already set up")]
     AlreadySetUp,
+    #[error("the thread of the log cannot start: {0}")]
+    Thread(std::io::Error),
     /// The subscriber was dropped: the process is about to end.
     #[error("logging has ended")]
     Ended,
@@ -74,9 +77,10 @@ pub fn start(format: LogFormat, level: &str, colours: bool) -> Result<LogLevel, 
         .with(filter)
         // This crate logs each repeated call. Its callers report what fails in the end.
         .with(filter_fn(|event| !event.target().starts_with("object_store")))
-        .with(lines(format, std::io::stderr, colours))
+        .with(lines(format, || stderr::LineWriter, colours))
         .try_init()
         .map_err(|_| LoggingError::AlreadySetUp)?;
+    stderr::start_writer().map_err(LoggingError::Thread)?;
     Ok(LogLevel(handle))
 }
 

@@ -18,3 +18,4 @@ pub mod line_limit;
 pub mod logging;
 pub mod metrics;
 pub mod process;
+pub mod stderr;

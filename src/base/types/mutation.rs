@@ -80,6 +80,8 @@ pub enum Mutation {
     L11LateAck,
     /// A new registration ends the fence before the image with that registration is applied.
     L12BeforeImage,
+    /// Without a session, acks=1 is acknowledged before the high watermark has passed its records.
+    L12BeforeHighWatermark,
     /// After an unclean election the ISR grows before the recovery is recorded.
     L13ExpandBeforeRecovered,
     /// A follower is removed early although the leader alone remains.

@@ -60,7 +60,7 @@
 //! - **L9** Only replicas of the partition may fetch as followers (CVE-2018-1288).
 //! - **L10** A follower whose last epoch ends elsewhere in the leader's log gets the diverging epoch and no records.
 //! - **L11** A replaced leader first stops appending, then fails the waiting requests. No response of an old epoch is sent later.
-//! - **L12** After the end of the session (rule E6) a leader refuses `acks=0` and `acks=1` where other replicas exist: another broker may
+//! - **L12** After the end of the session (rule E6) a leader acknowledges `acks=1` at the high watermark, or refuses it: another broker may
 //!   lead. It does so until it has applied an image with its next registration.
 //! - **L13** After an unclean election the leader is alone in the ISR, and records that the partition is recovered before it adds anyone.
 //! - **L14** A follower that lacks records is removed early if its link is broken, and if `min.insync.replicas` members, at least two, remain

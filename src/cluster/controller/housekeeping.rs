@@ -1,7 +1,8 @@
 //! Completes the deletion of topics. Pure.
 //!
 //! A deleted topic keeps its key until every broker that may have logs of it has deleted them and removed itself from `remaining`. A
-//! broker that is not running does so after its next start; an unregistered broker is ignored.
+//! broker that is not running does so after its next start. That holds for an unregistered one too: if it returns, only this key shows
+//! it that the topic was deleted, and not lost in a restore.
 
 use crate::metadata::DeletionStep;
 use crate::metadata::image::ClusterImage;
@@ -14,7 +15,7 @@ pub fn ending(image: &ClusterImage, topic: TopicId, me: BrokerId) -> Option<Dele
         return (remaining.contains(&me) && !undo.kept_by.contains(&me)).then_some(DeletionStep::Kept);
     }
     let controls = image.controller.is_some_and(|(controller, _)| controller == me);
-    if controls && !remaining.iter().any(|id| *id != me && image.knows(*id)) {
+    if controls && remaining.iter().all(|id| *id == me) {
         return Some(DeletionStep::Finish);
     }
     remaining.contains(&me).then_some(DeletionStep::Removed)
@@ -93,8 +94,8 @@ mod tests {
     }
 
     #[test]
-    fn unregistered_broker_does_not_delay_deletion() {
-        assert_eq!(endings_of(&[9], 1), [DeletionStep::Finish]);
-        assert_eq!(endings_of(&[3], 1), [], "a broker that is not running is waited for");
+    fn key_stays_for_a_broker_that_may_return_with_logs() {
+        assert_eq!(endings_of(&[9], 1), [], "it is unregistered");
+        assert_eq!(endings_of(&[3], 1), [], "it is not running");
     }
 }

@@ -10,13 +10,13 @@ use super::error::MetadataError;
 use super::etcd::client::Connector;
 use super::image::ClusterImage;
 use super::image::apply::{self, Change, KeyEvent};
-use super::keys::{AuditValue, CLUSTERS, Key, Keys, Record, prefix_end};
+use super::keys::{AuditValue, CLUSTERS, ClusterValue, Key, Keys, Record, prefix_end};
 use super::options::ConnectionOptions;
 use super::watch::load::load;
 use super::watch::responses::Responses;
 
 /// Maximum number of clusters that are searched in one etcd.
-const CLUSTERS_MAX: usize = 20;
+const CLUSTERS_MAX: usize = 1_000;
 
 /// One key of the cluster, or a change of it.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -88,6 +88,19 @@ impl StoredCluster {
                 }
                 None => [first.key(), &[0]].concat(),
             };
+        }
+        Ok(names)
+    }
+
+    /// Those of [`Self::clusters`] that have this cluster id.
+    pub async fn names_of(&self, cluster_id: &str) -> Result<Vec<String>, MetadataError> {
+        let mut names = Vec::new();
+        for name in self.clusters().await? {
+            let (stored, _) = self.connector.read(Keys::of_cluster(&name).bytes(&Key::Cluster)).await?;
+            let record = stored.and_then(|stored| stored.decode::<ClusterValue>().ok());
+            if record.is_some_and(|record| record.value.cluster_id == cluster_id) {
+                names.push(name);
+            }
         }
         Ok(names)
     }

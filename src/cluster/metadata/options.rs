@@ -115,6 +115,7 @@ pub struct MetadataOptions {
     pub start_timeout: Duration,
     /// Whether it also waits while etcd lacks metadata that this broker has seen, so that an operator can decide which counts.
     pub waits_for_operator: bool,
+    pub runs_embedded_store: bool,
     pub check_new_cluster: Option<NewClusterCheck>,
     /// Shows the reason while it waits.
     pub start_waits_for: WaitReason,
@@ -197,6 +198,7 @@ impl MetadataOptions {
             allow_kubernetes: false,
             start_timeout: Duration::from_secs(30),
             waits_for_operator: false,
+            runs_embedded_store: false,
             check_new_cluster: None,
             start_waits_for: WaitReason::default(),
             resync_interval: Duration::from_secs(180),

@@ -87,6 +87,7 @@ fn created(creation: &AclCreation) -> Result<Acl, ApiError> {
         permission: Permission::from_code(creation.permission_type)
             .ok_or_else(|| ApiError::invalid("an ACL must allow or deny"))?,
     };
+    entry.subnet().map_err(|error| ApiError::invalid(error.to_string()))?;
     let pattern = pattern.ok_or_else(|| ApiError::invalid("an ACL needs a literal or a prefixed name"))?;
     Ok((ResourcePattern { kind, pattern, name }, entry))
 }

@@ -16,6 +16,8 @@ use crate::protocol::messages::offsets::{
 };
 use crate::types::{MaybeFuture, TopicId};
 
+/// First version with a field for an error of the group.
+const GROUP_ERRORS: i16 = 2;
 /// First version with several groups.
 const OFFSETS_OF_GROUPS: i16 = 8;
 
@@ -42,6 +44,18 @@ impl Api for OffsetFetchRequest {
     }
 }
 
+/// The error of each requested partition, beside that of its group.
+const fn error_of_partitions(of_group: ErrorCode, version: i16) -> Option<ErrorCode> {
+    match of_group {
+        _ if version < GROUP_ERRORS => Some(of_group),
+        // librdkafka finds the new coordinator, but asks it only for partitions with this error, and never reads the others (its issue 5586).
+        ErrorCode::NotCoordinator
+        | ErrorCode::CoordinatorNotAvailable
+        | ErrorCode::CoordinatorLoadInProgress => Some(ErrorCode::UnstableOffsetCommit),
+        _ => None,
+    }
+}
+
 async fn ask(broker: &Broker, access: &Access, version: i16, mut fetch: Fetch) -> FetchedGroup {
     let has_ids = version >= FIRST_VERSION_WITH_TOPIC_IDS;
     let image = broker.image();
@@ -61,8 +75,7 @@ async fn ask(broker: &Broker, access: &Access, version: i16, mut fetch: Fetch) -
         refused.extend(unknown.map(|topic| topic.refused(ErrorCode::UnknownTopicId)));
     }
 
-    // v1 has no field for an error of the group.
-    let asked = if version < 2 { fetch.topics.clone() } else { None };
+    let asked = if version < GROUP_ERRORS || fetch.require_stable { fetch.topics.clone() } else { None };
     let group = fetch.group.clone();
     let fetched = async {
         allowed?;
@@ -73,7 +86,9 @@ async fn ask(broker: &Broker, access: &Access, version: i16, mut fetch: Fetch) -
 
     let error = fetched.error;
     if error != ErrorCode::None {
-        fetched.topics = asked.into_iter().flatten().map(|topic| topic.refused(error)).collect();
+        if let Some(error) = error_of_partitions(error, version) {
+            fetched.topics = asked.into_iter().flatten().map(|topic| topic.refused(error)).collect();
+        }
         return fetched;
     }
 

@@ -29,7 +29,7 @@ use crate::broker::context::BrokerContext;
 use crate::broker::election::drain;
 use crate::broker::metadata::backup;
 use crate::broker::{Broker, reconcile};
-use crate::config::{Config, EtcdEndpoints};
+use crate::config::{Config, EtcdEndpoints, Mode};
 use crate::embedded_etcd::EmbeddedEtcd;
 use crate::handlers::BrokerService;
 use crate::log::LogDirs;
@@ -73,6 +73,9 @@ impl Node {
             let config = Arc::new(config);
             let keys = config.broker();
             let clock = Clock::of_broker();
+            if config.mode() == Mode::Dev {
+                clock.trust_own_clock();
+            }
             let security = Arc::new(Security::load(keys).await?);
             let bound = BoundServer::bind(options::server(&config, &security, &clock))?;
             let waits_for = WaitReason::default();
@@ -130,6 +133,7 @@ impl Node {
             }
             follow_secrets(&broker, &security, &tasks, &stop);
             warn_of_strays(&broker);
+            broker.auth.log_subnets();
             wait_for_controller(&broker.cx).await;
             let bound = bound.with_connection_limits(broker.auth.connection_limits.subscribe());
             let server = Arc::new(bound.serve(Arc::new(BrokerService::new(Arc::clone(&broker))))?);

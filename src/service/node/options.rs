@@ -195,6 +195,7 @@ pub fn metadata(
     options.session_ttl = keys.etcd.session_ttl;
     options.start_timeout = keys.etcd.start_timeout;
     options.waits_for_operator = is_external;
+    options.runs_embedded_store = !is_external;
     options.creates_login = keys.etcd.creates_login && is_external;
     options.accept_rollback = keys.etcd.accept_rollback;
     options.maintenance.is_dedicated = keys.etcd.dedicated;

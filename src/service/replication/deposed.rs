@@ -223,6 +223,7 @@ mod tests {
         let mut outage = EtcdOutage::default();
         let mut observe = |has_etcd, now| {
             let report = LinkReport {
+                is_asked_to_stop: false,
                 state: LinkState::Up,
                 revision: 5,
                 is_sender_registered: true,

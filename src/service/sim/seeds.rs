@@ -30,6 +30,9 @@ const DETECTION_SEEDS_MAX: u64 = 2_000;
 const FOUND_BY_OPERATORS: [Mutation; 4] =
     [Mutation::E15OnlyEpochs, Mutation::E16NotHeld, Mutation::E17OnlyAssigned, Mutation::E18Deletes];
 
+/// The simulated leaders run with `etcd.outage.acks1=reject`. A test of the partition finds this.
+const FOUND_BY_UNIT_TESTS: [Mutation; 1] = [Mutation::L12BeforeHighWatermark];
+
 /// These break no invariant of the checker: they stop clients, or lose records that it does not promise. `scenarios` finds them.
 const FOUND_BY_SCENARIOS: [Mutation; 12] = [
     Mutation::L12BeforeImage,
@@ -293,6 +296,7 @@ fn list_of_seeded_bugs_is_complete() {
     let names: Vec<&str> = names.filter(|name| !name.starts_with("//")).collect();
     let found: Vec<String> = all_bugs()
         .chain(FOUND_BY_OPERATORS)
+        .chain(FOUND_BY_UNIT_TESTS)
         .chain(FOUND_BY_SCENARIOS)
         .map(|bug| format!("{bug:?}"))
         .collect();

@@ -46,6 +46,7 @@ use clap::{CommandFactory as _, FromArgMatches as _};
 use crate::admin::{Error, ErrorKind};
 use crate::config::sources::environment::is_service_variable;
 use crate::records::runtime::block_on;
+use crate::telemetry::stderr;
 use crate::types::text::printable;
 
 pub use crate::admin::wait;
@@ -72,15 +73,14 @@ pub fn main(web_ui: run::WebUi) -> ExitCode {
     // The panic hook has already printed the panic message on stderr.
     let ended = catch_unwind(AssertUnwindSafe(|| block_on(cli.command.run(web_ui))))
         .unwrap_or_else(|_| Err(Error::new(ErrorKind::Internal, "this is a bug in ketcd: please report it")));
-    match ended {
-        Ok(()) => Exit::Done.into(),
-        Err(error) => {
-            if !exit::is_silent(&error) {
-                exit::print_error(&error);
-            }
-            Exit::from(error.kind).into()
-        }
+    if let Err(error) = &ended
+        && !exit::is_silent(error)
+    {
+        exit::print_error(error);
     }
+
+    stderr::flush();
+    ended.map_or_else(|error| Exit::from(error.kind), |()| Exit::Done).into()
 }
 
 /// clap repeats arguments as they are, so this prints its error for the escaped ones.

@@ -217,3 +217,20 @@ async fn broker_is_unregistered_if_another_one_has_all_records_of_a_deleted_topi
         .await;
     assert_eq!(undelete(&brokers, "topic undelete t").await.0, 10);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replaced_broker_removes_the_logs_of_a_topic_that_was_deleted_meanwhile() {
+    let Some(mut brokers) = without_third_zone().await else { return };
+    run(&brokers, 1, "topic delete t --yes").ok();
+    let keys = async |brokers: &Brokers| {
+        let all = brokers.etcd.keys("/").await;
+        all.iter().filter(|(key, _)| key.contains("/topics/id/")).count()
+    };
+    let log = brokers.data_of(3).join("t-0");
+    assert!(log.exists());
+
+    brokers.restart(3).await;
+    eventually("the log and the topic's key are gone", async || !log.exists() && keys(&brokers).await == 0)
+        .await;
+    until_health(&brokers, "no stray", |health| health.contains("  healthy  4 brokers")).await;
+}

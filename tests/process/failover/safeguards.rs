@@ -80,6 +80,20 @@ async fn brokers_that_all_stop_together_do_not_wait_for_one_that_stays_away() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn brokers_that_stop_together_with_etcd_do_not_wait_for_it() {
+    let Some(mut brokers) = Brokers::start(&[LONG_WAIT]).await else { return };
+    brokers.create_topic(1, "t", &[&[1, 2, 3]], TWO_IN_SYNC).await;
+
+    brokers.etcd.kill();
+    brokers.signal(3, Signal::TERM);
+    brokers.node(3).wait_for_line(0, "no other broker can take over without etcd");
+    (1..=2).for_each(|id| brokers.signal(id, Signal::TERM));
+    for id in 1..=3 {
+        assert!(brokers.at(id).wait().success());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn needed_broker_stops_after_the_wait() {
     let Some(mut brokers) = with_two_in_sync("controlled.shutdown.wait.ms=500").await else { return };
     assert!(brokers.at(2).stop().success());

@@ -75,7 +75,10 @@ pub fn report(seen: ClusterSnapshot) -> Report {
         is_under_replicated(&seen.in_sync.old_replicas(topic, partition), &partition.isr_nodes)
     });
 
-    let mut problems = Vec::new();
+    // An outage of etcd comes first, because it causes most other problems.
+    let is_outage = |problem: &&BrokerProblem| problem.kind == ProblemKind::EtcdUnreachable.name();
+    let line = |problem: &BrokerProblem| format!("broker {}: {}", problem.broker, problem.text);
+    let mut problems: Vec<_> = seen.problems.iter().filter(is_outage).map(line).collect();
     if metadata.controller_id.0 < 0 {
         let message = Message {
             fact: "no controller is elected",
@@ -85,8 +88,7 @@ pub fn report(seen: ClusterSnapshot) -> Report {
         problems.push(message.to_string());
     }
     problems.extend(brokers.iter().filter_map(|broker| offline_problem(&seen, broker)));
-    problems
-        .extend(seen.problems.iter().map(|problem| format!("broker {}: {}", problem.broker, problem.text)));
+    problems.extend(seen.problems.iter().filter(|problem| !is_outage(problem)).map(line));
     problems.extend(of_partitions(
         &leaderless,
         "without a leader",

@@ -144,6 +144,9 @@ pub struct LinkReport {
     pub is_sender_registered: bool,
     /// Whether its own session and its link to etcd are in order.
     pub has_etcd: bool,
+    /// It has got the signal to stop. Without etcd, its registration cannot say so.
+    #[serde(default)]
+    pub is_asked_to_stop: bool,
     /// Its wall clock.
     #[serde(default)]
     pub now_ms: Option<Millis>,

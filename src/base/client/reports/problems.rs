@@ -264,6 +264,14 @@ enumeration! {
         ///
         /// Repair: Synchronize the [clocks](failures.md#clocks), for example with NTP.
         ClockDiffers => "clock_differs",
+        /// The time has jumped, or this broker was stopped for long, so expiry waits for up to 10 minutes.
+        ///
+        /// Repair: Wait, or correct the [clock](failures.md#clocks) before the jump counts.
+        ClockJumped => "clock_jumped",
+        /// `etcd.endpoints` has the address of a member that was replaced by one at another address.
+        ///
+        /// Repair: Correct `etcd.endpoints`, and restart the brokers one by one.
+        EtcdEndpointsOutdated => "etcd_endpoints_outdated",
         /// `etcd.dedicated` is set, and etcd does not let this broker compact its history.
         ///
         /// Repair: Give the broker's etcd user the role `root`, or start etcd with `--auto-compaction-retention=1h`.
@@ -335,6 +343,8 @@ impl ProblemKind {
             | Self::RecordsSetAside
             | Self::SeparateCluster
             | Self::ClockDiffers
+            | Self::ClockJumped
+            | Self::EtcdEndpointsOutdated
             | Self::EtcdCompactionRefused
             | Self::EtcdStatusRefused
             | Self::EtcdAuthenticationOff

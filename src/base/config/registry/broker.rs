@@ -187,6 +187,24 @@ keys! {
     }
 }
 
+/// The values of `etcd.outage.acks1`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OutageAcks {
+    Replicate,
+    Reject,
+    Serve,
+}
+
+impl From<Value> for OutageAcks {
+    fn from(value: Value) -> Self {
+        match value.to_text().as_str() {
+            "reject" => Self::Reject,
+            "serve" => Self::Serve,
+            _ => Self::Replicate,
+        }
+    }
+}
+
 keys! {
     /// How to reach the etcd cluster that stores the metadata.
     #[derive(Debug, Clone, PartialEq, Eq)]
@@ -215,9 +233,9 @@ keys! {
         /// Maximum time that a broker waits for etcd when it starts. Then it exits. Negative: no limit, for pods on Kubernetes.
         start_timeout: Duration = "initial.broker.registration.timeout.ms = 60000 (int)",
             |ms| ms.unless(|ms| ms < 0).unwrap_or(Duration::MAX);
-        /// Writes with acks=0 or acks=1 to replicated partitions while etcd has been unavailable for longer than etcd.session.ttl. reject:
-        /// they fail. serve: they succeed, but records can be lost.
-        outage_acks1_serve: bool = "etcd.outage.acks1 = reject (string reject|serve ketcd)", |acks1| acks1.includes("serve");
+        /// Writes with acks=0 or acks=1 to replicated partitions while etcd has been unavailable for longer than etcd.session.ttl. replicate:
+        /// they succeed while all in-sync replicas run, and acks=1 waits for those. reject: they fail. serve: they succeed, but records can be lost.
+        outage_acks1: OutageAcks = "etcd.outage.acks1 = replicate (string replicate|reject|serve ketcd)";
         /// Start although the state of etcd is older than before, because it was restored from a backup or deleted on purpose.
         accept_rollback: bool = "etcd.accept.rollback = false (boolean ketcd)";
         /// Allow an etcd that also serves a Kubernetes control plane. Both then share its quota and latency.

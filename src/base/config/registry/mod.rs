@@ -20,7 +20,7 @@ mod transactions;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-pub use broker::{AdvertisedListener, BrokerConfig, EtcdConfig, EtcdEndpoints, ListenerConfig};
+pub use broker::{AdvertisedListener, BrokerConfig, EtcdConfig, EtcdEndpoints, ListenerConfig, OutageAcks};
 pub use cleaner::CleanerConfig;
 pub use connections::ConnectionLimits;
 pub(super) use connections::connection_overrides;

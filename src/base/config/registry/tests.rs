@@ -1,11 +1,11 @@
-//! Compares the registry with the output of Apache Kafka 4.3.1's own definitions (`tests/fixtures/config`).
+//! Compares the registry with the output of Apache Kafka 4.4.0's own definitions (`tests/fixtures/config`).
 
 use super::*;
 use crate::config::key::{Importance, Kind};
 use crate::config::value;
 
-const KAFKA: &str = include_str!("../../../../tests/fixtures/config/kafka-4.3.1-keys.tsv");
-const PROBES: &str = include_str!("../../../../tests/fixtures/config/kafka-4.3.1-probes.txt");
+const KAFKA: &str = include_str!("../../../../tests/fixtures/config/kafka-4.4.0-keys.tsv");
+const PROBES: &str = include_str!("../../../../tests/fixtures/config/kafka-4.4.0-probes.txt");
 
 /// Deliberate differences: scope, key, what differs, why.
 const DIFFERENCES: &[(&str, &str, &str, &str)] = &[
@@ -83,12 +83,16 @@ fn kafka_keys() -> Vec<KafkaKey<'static>> {
             KafkaKey { scope: fields[0], name: fields[1], fields }
         })
         .collect();
-    assert_eq!(keys.len(), 394);
+    assert_eq!(keys.len(), 444);
     keys
 }
 
 fn ours(key: &KafkaKey<'_>) -> &'static Key {
-    let scope = if key.scope == "topic" { &TOPIC_KEYS } else { &BROKER_KEYS };
+    let scope = match key.scope {
+        "topic" => &TOPIC_KEYS,
+        "group" => &GROUP_KEYS,
+        _ => &BROKER_KEYS,
+    };
     scope.get(key.name).unwrap_or_else(|| panic!("{} {} is not in the registry", key.scope, key.name))
 }
 
@@ -134,7 +138,10 @@ fn every_kafka_key_has_the_same_type_default_rule_and_update_mode() {
             })
             .collect();
         let synonyms = if synonyms.is_empty() { "-".to_owned() } else { synonyms.join(",") };
-        compare("synonyms", kafka.fields[7], &synonyms);
+        // Kafka lists them only for topics.
+        if kafka.scope != "group" {
+            compare("synonyms", kafka.fields[7], &synonyms);
+        }
         if key.kind != Kind::Class {
             let accepted: String = PROBES
                 .lines()
@@ -159,10 +166,7 @@ fn every_kafka_key_has_the_same_type_default_rule_and_update_mode() {
 #[test]
 fn keys_outside_of_kafka_are_either_ketcds_or_retired() {
     let kafka = kafka_keys();
-    let is_new_in_4_4 = |name: &str| name.starts_with("errors.deadletterqueue.");
-    let known = |scope: &str, name: &str| {
-        is_new_in_4_4(name) || kafka.iter().any(|key| key.scope == scope && key.name == name)
-    };
+    let known = |scope: &str, name: &str| kafka.iter().any(|key| key.scope == scope && key.name == name);
     // Kafka keys that are not in its broker definitions: dynamic quotas, and those of its own authorizer.
     let elsewhere = [
         "leader.replication.throttled.rate",

@@ -46,6 +46,9 @@ keys! {
             "max.compaction.lag.ms = 9223372036854775807 (long >=1 from=log.cleaner.max.compaction.lag.ms)";
         /// Maximum size of a record batch, after compression.
         max_message_bytes: u32 = "max.message.bytes = 1048588 (int >=0 from=message.max.bytes)";
+        /// Maximum size of one record in a compressed batch that is produced. Stored records are not checked.
+        max_decompressed_message_bytes: usize =
+            "max.decompressed.message.bytes = 2147483639 (int 1..2147483639 from=max.decompressed.message.bytes)";
         /// Timestamp of stored records. CreateTime: as set by the producer. LogAppendTime: the time of the append.
         log_append_time: bool =
             "message.timestamp.type = CreateTime (string CreateTime|LogAppendTime from=log.message.timestamp.type)",

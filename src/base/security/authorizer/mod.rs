@@ -7,10 +7,11 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::net::Ipv6Addr;
+use std::net::{IpAddr, Ipv6Addr};
 use std::ops::Bound;
 use std::sync::Arc;
 
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use crate::types::enumeration;
@@ -111,13 +112,17 @@ pub struct ResourcePattern {
 pub struct AclEntry {
     /// `User:NAME`, or `User:*` for all clients.
     pub principal: String,
-    /// The client's IP address, or `*`.
+    /// The client's IP address, a subnet in CIDR notation, or `*`.
     pub host: String,
     /// What the ACL is about.
     pub operation: Operation,
     /// Whether it allows or denies.
     pub permission: Permission,
 }
+
+#[derive(Debug, thiserror::Error)]
+#[error("the host {0:?} is not a subnet such as 10.1.0.0/16 or 2001:db8::/32")]
+pub struct MalformedSubnet(String);
 
 /// An ACL with its resource.
 pub type Acl = (ResourcePattern, AclEntry);
@@ -192,7 +197,24 @@ impl<'a> EntrySearch<'a> {
 
 impl AclEntry {
     fn is_for_host(&self, host: &str) -> bool {
-        self.host == host || self.host == ANY || is_same_address(&self.host, host)
+        let contains_host = |subnet: IpNet| host.parse::<IpAddr>().is_ok_and(|host| subnet.contains(&host));
+        self.host == host
+            || self.host == ANY
+            || is_same_address(&self.host, host)
+            || self.subnet().is_ok_and(|subnet| subnet.is_some_and(contains_host))
+    }
+
+    /// The subnet that its host names, if that has a `/`. A stored ACL with a malformed one applies to no client.
+    pub fn subnet(&self) -> Result<Option<IpNet>, MalformedSubnet> {
+        if !self.host.contains('/') {
+            return Ok(None);
+        }
+
+        match self.host.parse::<IpNet>() {
+            // No client has an IPv4 address in the form of IPv6.
+            Ok(subnet) if subnet.addr().to_canonical() == subnet.addr() => Ok(Some(subnet)),
+            _ => Err(MalformedSubnet(self.host.clone())),
+        }
     }
 
     /// Whether this ACL is an ALLOW that includes `operation` (`AclAuthorizer`'s implied operations).

@@ -38,6 +38,27 @@ fn denial_wins_over_every_allowance() {
 }
 
 #[test]
+fn subnet_applies_to_all_its_addresses_and_a_malformed_one_to_none() {
+    let acl = |subnet| rule("User:alice", subnet, Operation::Read, Permission::Deny);
+    for (subnet, inside, outside) in [
+        ("10.1.0.0/16", "10.1.0.0", "10.0.255.255"),
+        ("10.1.2.3/16", "10.1.255.255", "10.2.0.0"),
+        ("10.1.2.3/32", "10.1.2.3", "10.1.2.4"),
+        ("0.0.0.0/0", "127.0.0.1", "::1"),
+        ("2001:DB8:0:0:0:0:0:0/32", "2001:db8::7", "2001:db9::7"),
+        ("::/0", "::1", "127.0.0.1"),
+    ] {
+        assert!(acl(subnet).is_for_host(inside) && !acl(subnet).is_for_host(outside), "{subnet}");
+    }
+
+    for malformed in
+        ["10.0.0.1/33", "10.0.0.1/", "10/8", "host/8", "10.0.0.0/255.0.0.0", "::ffff:10.0.0.0/104"]
+    {
+        assert!(acl(malformed).subnet().is_err() && !acl(malformed).is_for_host("10.0.0.1"), "{malformed}");
+    }
+}
+
+#[test]
 fn superusers_and_resources_without_rules_follow_the_configuration() {
     let acls =
         acls([(topic(PatternType::Literal, "a"), rule("User:bob", ANY, Operation::All, Permission::Allow))]);

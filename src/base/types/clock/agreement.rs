@@ -11,8 +11,12 @@ use super::Millis;
 const TOLERANCE_MS: Millis = 10_000;
 /// A jump of the median counts when it has lasted this long.
 pub const JUMP_COUNTS_AFTER: Duration = Duration::from_secs(600);
-/// A longer time between two runs always counts as a jump: the machine may have booted with a wrong clock.
+/// By one clock, a longer time between two runs counts as a jump: the machine may have booted with a wrong one.
 const PAUSE_MAX_MS: Millis = 3_600_000;
+/// The same by two equal clocks, which may have one wrong source. It covers a weekend.
+const CONFIRMED_PAUSE_MAX_MS: Millis = 72 * PAUSE_MAX_MS;
+/// At an ordinary start, a broker reads a second clock within this time.
+const SECOND_CLOCK_WITHIN: Duration = Duration::from_secs(15);
 
 /// What a broker concludes from the clocks that it knows.
 #[derive(Debug, Clone, Copy)]
@@ -26,6 +30,8 @@ pub(super) struct Agreement {
     origin: Origin,
     /// A broker without a last run lets nothing expire until then, unless it reads a second clock, or none can come.
     unconfirmed_until: Option<Duration>,
+    /// Its own clock alone confirms a pause between two runs.
+    pub trusts_own_clock: bool,
 }
 
 /// Where the accepted time comes from.
@@ -58,6 +64,7 @@ impl Agreement {
             jump: None,
             origin: Origin::OwnClock,
             unconfirmed_until: Some(now.saturating_add(JUMP_COUNTS_AFTER)),
+            trusts_own_clock: false,
         }
     }
 
@@ -77,7 +84,7 @@ impl Agreement {
         self.unconfirmed_until.take_if(|until| clocks.len() > 1 || is_only_broker || now >= *until);
 
         let jump = self.jump_to(median, now);
-        if self.settles(median, clocks.len(), is_only_broker) || are_equal(median, self.accepted) {
+        if self.settles(median, &clocks, is_only_broker) || are_equal(median, self.accepted) {
             self.accepted = median;
             self.jump = None;
         } else if now >= jump.since + JUMP_COUNTS_AFTER {
@@ -89,11 +96,14 @@ impl Agreement {
     }
 
     /// Whether `median` replaces the time with which this run has begun. That is decided once.
-    fn settles(&mut self, median: Millis, clocks: usize, is_only_broker: bool) -> bool {
+    fn settles(&mut self, median: Millis, clocks: &[Millis], is_only_broker: bool) -> bool {
         let replaces = match self.origin {
-            Origin::OwnClock if clocks >= 3 => true,
-            Origin::LastRun if clocks >= 2 || is_only_broker => {
-                median.abs_diff(self.accepted) <= PAUSE_MAX_MS.unsigned_abs()
+            Origin::OwnClock if clocks.len() >= 3 => true,
+            Origin::LastRun if clocks.len() >= 2 || is_only_broker => {
+                let equal = clocks.iter().filter(|clock| are_equal(**clock, median)).count();
+                let longest =
+                    if equal >= 2 || self.trusts_own_clock { CONFIRMED_PAUSE_MAX_MS } else { PAUSE_MAX_MS };
+                (-PAUSE_MAX_MS..=longest).contains(&median.saturating_sub(self.accepted))
             }
             _ => return false,
         };
@@ -108,6 +118,15 @@ impl Agreement {
             Some(jump) if jump.to.max(median) < self.accepted => Jump { to: jump.to.max(median), ..jump },
             _ => Jump { since: now, to: median },
         }
+    }
+
+    /// How long it takes from `now` until a jump counts, if there is one.
+    pub fn jump_counts_in(&self, now: Duration) -> Option<Duration> {
+        let since = self.jump?.since;
+        if self.origin == Origin::LastRun && now < since + SECOND_CLOCK_WITHIN {
+            return None;
+        }
+        Some((since + JUMP_COUNTS_AFTER).saturating_sub(now))
     }
 
     pub fn earliest(&self) -> Millis {
@@ -192,6 +211,24 @@ mod tests {
 
         assert_eq!([earliest(&[PAUSE], true), earliest(&[PAUSE, PAUSE], false)], [PAUSE; 2]);
         assert_eq!([earliest(&[PAUSE], false), earliest(&[PAUSE, 0], false), earliest(&[DAY], true)], [0; 3]);
+    }
+
+    #[test]
+    fn pause_of_three_days_counts_at_once_if_two_clocks_agree_or_the_own_one_is_trusted() {
+        let waits = |days: &[Millis], trusts_own_clock| {
+            let mut agreement =
+                Agreement { trusts_own_clock, ..Agreement::new(days[0] * DAY, Duration::ZERO) };
+            agreement.resume(0);
+            agreement.observe(days.iter().map(|days| days * DAY).collect(), days.len() == 1, Duration::ZERO);
+            agreement.jump_counts_in(Duration::ZERO)
+        };
+
+        assert_eq!([waits(&[3, 3], false), waits(&[30, 1, 1], false), waits(&[3], true)], [None; 3]);
+        for (days, is_trusted) in
+            [(&[4, 4][..], false), (&[1, 2], false), (&[-1, -1], false), (&[1], false), (&[4], true)]
+        {
+            assert_eq!(waits(days, is_trusted), Some(JUMP_COUNTS_AFTER), "{days:?}");
+        }
     }
 
     #[test]

@@ -117,6 +117,17 @@ impl Clock {
         self.change_agreement(|agreement| agreement.resume(self.boot_ms(last_ms)));
     }
 
+    /// Lets a night between two runs count without a second clock, for a broker whose records are those of a developer.
+    pub fn trust_own_clock(&self) {
+        self.change_agreement(|agreement| agreement.trusts_own_clock = true);
+    }
+
+    /// How long expiry still waits because the time has jumped.
+    pub fn jump_counts_in(&self) -> Option<Duration> {
+        let Source::Broker(time) = &self.0 else { return None };
+        time.agreement.lock().jump_counts_in(self.elapsed())
+    }
+
     fn change_agreement(&self, change: impl FnOnce(&mut Agreement)) {
         let Source::Broker(time) = &self.0 else { return };
         let mut agreement = time.agreement.lock();

@@ -381,10 +381,13 @@ pub(super) fn finish_deletion(
     }
 }
 
-/// The brokers that may have logs of a topic: those in its value and in its partitions' records.
+/// The brokers that may have logs of a topic: those in its value and in its partitions' records, also if they were replaced.
 fn holders(image: &ClusterImage, topic: TopicId, value: &TopicValue) -> Vec<BrokerId> {
     let recorded = image.topics.get(&topic).into_iter().flat_map(|topic| &topic.partitions);
-    let recorded = recorded.flat_map(|partition| &partition.replicas);
+    let recorded = recorded.flat_map(|partition| {
+        let substitutes = partition.displaced.iter().flat_map(|displaced| &displaced.substitutes);
+        partition.replicas.iter().chain(substitutes.map(|substitute| &substitute.replaces))
+    });
     let all: BTreeSet<BrokerId> = value.assignment.iter().flatten().chain(recorded).copied().collect();
     all.into_iter().collect()
 }

@@ -93,6 +93,12 @@ impl KeepAlive {
     }
 }
 
+/// The rest of a lease, and the term of etcd's leader that has counted it.
+pub struct TimeToLive {
+    pub left: Duration,
+    pub raft_term: u64,
+}
+
 impl Connector {
     /// A connector without a connection.
     pub fn new(options: ConnectionOptions) -> Result<Self, MetadataError> {
@@ -432,9 +438,13 @@ impl Connector {
     }
 
     /// Remaining time to live of a lease; zero if it is gone.
-    pub async fn remaining(&self, lease: i64) -> Result<Duration, CallError> {
+    pub async fn time_to_live(&self, lease: i64) -> Result<TimeToLive, CallError> {
         let ask = move |client: Client| async move { client.lease_client().time_to_live(lease, None).await };
-        Ok(Duration::from_secs(u64::try_from(self.call(ask).await?.ttl()).unwrap_or(0)))
+        let response = self.call(ask).await?;
+        Ok(TimeToLive {
+            left: Duration::from_secs(u64::try_from(response.ttl()).unwrap_or(0)),
+            raft_term: response.header().map_or(0, |header| header.raft_term()),
+        })
     }
 
     /// Opens a stream of renewals and renews once. The crate reports a missing lease with a separate error.

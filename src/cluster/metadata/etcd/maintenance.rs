@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::call_error::CallError;
 use super::client::Connector;
-use super::members::Members;
+use super::members::{MemberFaults, Members};
 use crate::metadata::context::EtcdContext;
 use crate::metadata::options::MaintenanceOptions;
 
@@ -35,8 +35,8 @@ pub struct EtcdDatabase {
     pub is_full: bool,
     /// The CORRUPT alarm is raised.
     pub is_corrupt: bool,
-    /// A sentence about each member that has been missing, learning or behind for a while.
-    pub weak_members: Vec<String>,
+    /// A member counts as weak only when it has been so for a while.
+    pub members: MemberFaults,
     /// Why etcd does not show this user its status. The size is unknown then, and so is the lead of the raft log, which shows a restore.
     pub status_refusal: Option<String>,
     /// Why etcd does not let this user compact its history, if the servers are dedicated to ketcd.
@@ -66,13 +66,15 @@ pub(in crate::metadata) async fn run(
     loop {
         // The session reports an unavailable etcd.
         if let Ok(mut found) = context.connector.database(context.cell.image().revision).await {
-            let weak = members.weak(&context.connector).await.unwrap_or_default();
+            let MemberFaults { weak, outdated_endpoints } =
+                members.faults(&context.connector).await.unwrap_or_default();
+            found.members.outdated_endpoints = outdated_endpoints;
             weak_checks = if weak.is_empty() { 0 } else { weak_checks + 1 };
             if weak_checks == WEAK_CHECKS {
                 warn!(members = weak.join("; "), "etcd has fewer members to lose");
             }
             if weak_checks >= WEAK_CHECKS {
-                found.weak_members = weak;
+                found.members.weak = weak;
             }
             if let Some(compaction) = &mut compaction {
                 found.compaction_refusal = compaction.run(&context, found.revision).await;

@@ -12,6 +12,14 @@ use crate::metadata::options::ConnectionOptions;
 /// A member is behind if it has not applied this many entries that another one had before.
 const ENTRIES_BEHIND_MAX: u64 = 1_000;
 
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct MemberFaults {
+    /// A sentence about each member that is missing, learning or behind.
+    pub weak: Vec<String>,
+    /// The configured endpoints whose members were replaced by ones at other addresses.
+    pub outdated_endpoints: Vec<String>,
+}
+
 /// A connection to each configured endpoint. The addresses that members advertise may be unreachable from here.
 pub struct Members(Vec<(String, Connector)>);
 
@@ -26,22 +34,41 @@ impl Members {
         Self(connector.endpoints().iter().map(connect).collect())
     }
 
-    /// A sentence about each member that is missing, learning or behind. `working` reaches any member that works.
-    pub(super) async fn weak(&self, working: &Connector) -> Result<Vec<String>, CallError> {
+    /// `working` reaches any member that works.
+    pub(super) async fn faults(&self, working: &Connector) -> Result<MemberFaults, CallError> {
         let listed = or_refusal(working.members().await)?.unwrap_or_default();
-        let mut weak: Vec<String> = listed.iter().filter_map(without_vote).collect();
         let applied = or_refusal(working.applied_index().await)?.unwrap_or_default();
         let asked = self
             .0
             .iter()
             .map(|(endpoint, connector)| async move { (endpoint, connector.applied_index().await) });
-        for (endpoint, index) in join_all(asked).await {
-            weak.extend(
-                fault(applied, index).map(|fault| format!("the member of etcd at {endpoint} {fault}")),
-            );
+        let responses = join_all(asked).await;
+
+        // Behind a proxy, or under other names than their own, members cannot be told by their addresses.
+        let is_listed = |endpoint: &str| listed.iter().any(|member| advertises(member, endpoint));
+        let is_list_complete = listed.len() >= responses.len()
+            && responses.iter().all(|(endpoint, index)| index.is_err() || is_listed(endpoint));
+
+        let mut faults = MemberFaults {
+            weak: listed.iter().filter_map(without_vote).collect(),
+            ..MemberFaults::default()
+        };
+        let are_all_started = faults.weak.is_empty();
+        for (endpoint, index) in responses {
+            let Some(fault) = fault(applied, index) else { continue };
+            if is_list_complete && are_all_started && !is_listed(endpoint) {
+                faults.outdated_endpoints.push(endpoint.clone());
+            } else {
+                faults.weak.push(format!("the member of etcd at {endpoint} {fault}"));
+            }
         }
-        Ok(weak)
+        Ok(faults)
     }
+}
+
+fn advertises(member: &Member, endpoint: &str) -> bool {
+    let address = |url: &str| url.trim_end_matches('/').rsplit('/').next().map(str::to_lowercase);
+    member.client_urls().iter().any(|url| address(url) == address(endpoint))
 }
 
 fn without_vote(member: &Member) -> Option<String> {

@@ -66,6 +66,6 @@ impl Connector {
         keys: &Keys,
         restore_generation: u32,
     ) -> Result<bool, CallError> {
-        Ok(self.remaining(lease_id(keys, restore_generation)).await? > Duration::ZERO)
+        Ok(self.time_to_live(lease_id(keys, restore_generation)).await?.left > Duration::ZERO)
     }
 }

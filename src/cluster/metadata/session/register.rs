@@ -316,21 +316,41 @@ impl Registrar {
     async fn end_or_await_holder(&self, id: BrokerId, holder: &Stored) -> Result<(), MetadataError> {
         let live = Record::<BrokerImage>::decode(&holder.value).map(|record| record.value).ok();
         let now = self.session.registration.lock().clone();
-        if live.as_ref().is_some_and(|live| live.is_predecessor_of(&now, holder.lease, self.last_run.lease)) {
+        // The embedded store has ended with the last process, and only one process can open it.
+        let has_ended = self.options.runs_embedded_store && self.session.broker().is_none();
+        if has_ended
+            || live
+                .as_ref()
+                .is_some_and(|live| live.is_predecessor_of(&now, holder.lease, self.last_run.lease))
+        {
             return Ok(self.connector.revoke(holder.lease).await?);
         }
         let host = live.map_or_else(|| "an unreadable registration".to_owned(), |live| live.host);
-        let left = self.connector.remaining(holder.lease).await?;
+        let mut before = self.connector.time_to_live(holder.lease).await?;
+        warn!(broker = %id, host, wait_s = before.left.as_secs(), "node.id is in use, waiting for that session's end");
+
+        while !self.ends_within(holder, before.left + HOLDER_GRACE).await? {
+            // Only a renewal by the holder shows that it runs. A new leader of etcd renews all leases, and a busy one revokes them late.
+            let after = self.connector.time_to_live(holder.lease).await?;
+            let is_renewed = after.raft_term == before.raft_term && !after.left.is_zero();
+            if is_renewed || holder.lease == 0 {
+                return Err(MetadataError::DuplicateNodeId { id, host });
+            }
+            before = after;
+        }
+        Ok(())
+    }
+
+    async fn ends_within(&self, registration: &Stored, limit: Duration) -> Result<bool, MetadataError> {
         let clock = &self.options.clock;
-        let until = clock.elapsed() + left + HOLDER_GRACE;
-        warn!(broker = %id, host, wait_s = left.as_secs(), "node.id is in use, waiting for that session's end");
+        let until = clock.elapsed().saturating_add(limit);
         while clock.elapsed() < until {
             tokio::time::sleep(HOLDER_POLL).await;
-            let (now, _) = self.connector.read(self.keys.bytes(&Key::BrokerLive(id))).await?;
-            if now.is_none_or(|now| now.create_revision != holder.create_revision) {
-                return Ok(());
+            let (now, _) = self.connector.read(registration.key.clone()).await?;
+            if now.is_none_or(|now| now.create_revision != registration.create_revision) {
+                return Ok(true);
             }
         }
-        Err(MetadataError::DuplicateNodeId { id, host })
+        Ok(false)
     }
 }

@@ -79,7 +79,20 @@ impl BrokerContext {
         let recent = readings.iter().filter(|(_, reading)| now < reading.at + RECENT);
         let ahead_ms: Vec<_> = recent.map(|(broker, reading)| (*broker, reading.ahead_ms)).collect();
         self.health.set(ProblemKind::ClockDiffers, warning(&ahead_ms));
+        self.health.set(ProblemKind::ClockJumped, self.clock.jump_counts_in().map(jump_warning));
     }
+}
+
+fn jump_warning(counts_in: Duration) -> Problem {
+    Message {
+        fact: "the time has jumped, or this broker was stopped for long",
+        consequence: &format!(
+            "for another {} s, records and offsets expire by the earlier time",
+            counts_in.as_secs()
+        ),
+        repair: "wait if the clock is right. Otherwise correct it before then",
+    }
+    .of(ProblemKind::ClockJumped, 1)
 }
 
 /// A broker warns of its own clock unless a majority has the same time, itself included.

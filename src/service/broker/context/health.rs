@@ -42,7 +42,10 @@ impl Health {
 fn is_change_logged(kind: ProblemKind) -> bool {
     let is_measurement = matches!(
         kind,
-        ProblemKind::ClockDiffers | ProblemKind::RemoteCopyBehind | ProblemKind::RemoteSegmentsMany
+        ProblemKind::ClockDiffers
+            | ProblemKind::ClockJumped
+            | ProblemKind::RemoteCopyBehind
+            | ProblemKind::RemoteSegmentsMany
     );
     kind.severity() == Severity::Warning && !is_measurement
 }

@@ -18,6 +18,10 @@ use crate::types::{BrokerId, Clock};
 pub const PROBE_INTERVAL: Duration = Duration::from_millis(150);
 /// The timeout by which health judges links while `broker.link.timeout.ms` is 0.
 const TIMEOUT_FOR_HEALTH: Duration = Duration::from_secs(3);
+/// A broker without etcd probes the others several times within this time.
+const REPORT_AGE_MAX: Duration = Duration::from_secs(1);
+/// When etcd returns, all brokers find it within this time.
+const ETCD_FOUND_WITHIN: Duration = Duration::from_secs(8);
 
 /// The links to all brokers that this one has seen.
 pub struct Links {
@@ -39,6 +43,10 @@ struct Peer {
     /// Each [`StalledFetch`] holds a reference.
     stalled_fetches: Arc<()>,
     report: Option<LinkReport>,
+    /// When a report has last said that it lacks etcd.
+    lacked_etcd_at: Option<Duration>,
+    /// Unlike the report, this stays when the process ends.
+    is_asked_to_stop: bool,
     /// Why the link broke last.
     cause: String,
 }
@@ -80,6 +88,23 @@ impl Links {
     /// The last report of a broker, unless it has stopped responding.
     pub fn report_of(&self, id: BrokerId) -> Option<LinkReport> {
         self.peers.lock().get(&id)?.report
+    }
+
+    /// As [`Links::report_of`], if that report has only just arrived.
+    pub fn recent_report_of(&self, id: BrokerId) -> Option<LinkReport> {
+        let link = self.to(id);
+        let since = self.clock.elapsed().saturating_sub(REPORT_AGE_MAX + link.extra_time());
+        if link.has_responded_since(since) { self.report_of(id) } else { None }
+    }
+
+    /// Whether a broker lacks etcd, or has only found it again a little sooner than others.
+    pub fn has_just_lacked_etcd(&self, id: BrokerId) -> bool {
+        let lacked_at = self.peers.lock().get(&id).and_then(|peer| peer.lacked_etcd_at);
+        lacked_at.is_some_and(|at| self.clock.elapsed() < at + ETCD_FOUND_WITHIN)
+    }
+
+    pub fn is_asked_to_stop(&self, id: BrokerId) -> bool {
+        self.peers.lock().get(&id).is_some_and(|peer| peer.is_asked_to_stop)
     }
 
     pub fn cause_of_failure(&self, id: BrokerId) -> String {
@@ -126,6 +151,11 @@ impl Links {
     pub fn responded(&self, id: BrokerId, report: Option<LinkReport>) {
         if let Some(peer) = self.peers.lock().get_mut(&id) {
             peer.report = report;
+            peer.is_asked_to_stop |= report.is_some_and(|report| report.is_asked_to_stop);
+            if report.is_some_and(|report| !report.has_etcd) {
+                peer.lacked_etcd_at = Some(self.clock.elapsed());
+            }
+
             if Arc::strong_count(&peer.stalled_fetches) > 1 {
                 return;
             }

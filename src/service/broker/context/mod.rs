@@ -10,7 +10,7 @@ pub(super) mod settings_check;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
@@ -48,6 +48,7 @@ pub struct BrokerContext {
     pub links: Arc<Links>,
     /// Set while this broker knows that its image is outdated.
     pub(super) corrected: ArcSwapOption<CorrectedImage>,
+    pub(super) is_asked_to_stop: AtomicBool,
     /// Cancelled when the broker stops, so that waiting fetches return the records that are available.
     pub(super) stopping: CancellationToken,
     /// Revision of the newest image that [`super::reconcile`] has applied.
@@ -73,6 +74,7 @@ impl BrokerContext {
             clock,
             other_clocks: OtherClocks::default(),
             health: Health::default(),
+            is_asked_to_stop: AtomicBool::new(false),
             stopping: CancellationToken::new(),
             applied: watch::Sender::new(0),
             applied_registration: AtomicI64::new(0),

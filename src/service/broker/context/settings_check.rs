@@ -15,8 +15,6 @@ use crate::metadata::MetadataError;
 const PACE: Duration = Duration::from_secs(5);
 /// How long a check waits until the logs have the settings of the image.
 const APPLY_MAX: Duration = Duration::from_secs(30);
-/// A broker without etcd probes the others several times within this time.
-const REPORT_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// Responds to the requests of the logs, until `stop`.
 pub async fn run(cx: Arc<BrokerContext>, stop: CancellationToken) {
@@ -71,13 +69,10 @@ impl BrokerContext {
     /// Whether all other brokers say that they lack etcd too, and know no later change. Then no setting can have changed.
     fn is_outage_for_all(&self) -> bool {
         let image = self.image();
-        let since = self.clock.elapsed().saturating_sub(REPORT_AGE_MAX);
         image.broker_meta.keys().chain(image.brokers.keys()).filter(|id| **id != self.id()).all(|id| {
-            self.links.to(*id).has_responded_since(since)
-                && self
-                    .links
-                    .report_of(*id)
-                    .is_some_and(|report| !report.has_etcd && report.revision <= image.revision)
+            self.links
+                .recent_report_of(*id)
+                .is_some_and(|report| !report.has_etcd && report.revision <= image.revision)
         })
     }
 

@@ -9,6 +9,7 @@ use ketcd_base::{info, warn};
 
 use super::Elections;
 use crate::broker::context::BrokerContext;
+use crate::broker::links::linked_brokers;
 use crate::client::reports::{Message, Problem, ProblemKind};
 use crate::metadata::MetadataError;
 use crate::metadata::image::ClusterImage;
@@ -21,20 +22,43 @@ use crate::types::words::count_with_first;
 const WAIT_IN_POD: Duration = Duration::from_secs(20);
 /// Interval between two checks of the partitions.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Without etcd, each broker has the reports of all others within this time. An election in etcd is over by then too.
+const ALL_KNOW_WITHIN: Duration = Duration::from_secs(3);
 
 /// Returns when this broker may stop, or after `controlled.shutdown.wait.ms`. It serves as before meanwhile.
 pub async fn wait_until_safe_to_stop(elections: &Elections) {
+    announce(&elections.cx);
+
     let keys = elections.cx.broker_config();
     let limit = keys.replication.shutdown_wait.or(keys.pod.as_ref().map(|_| WAIT_IN_POD)).unwrap_or_default();
     if limit.is_zero() || !keys.replication.controlled_shutdown || !has_replicas_to_spare(&elections.cx) {
         return;
     }
-    if tokio::time::timeout(limit, wait(elections, limit)).await.is_err() {
-        warn!(
-            "controlled.shutdown.wait.ms has passed: stopping although writes may fail without this broker"
-        );
+
+    tokio::select! {
+        () = wait(elections, limit) => {}
+        () = until_all_stop_without_etcd(&elections.cx) => info!("all brokers were asked to stop, and none can come back without etcd: stopping"),
+        () = tokio::time::sleep(limit) => warn!("controlled.shutdown.wait.ms has passed: stopping although writes may fail without this broker"),
     }
     elections.cx.health.set(ProblemKind::Draining, None);
+}
+
+/// Makes the other brokers ask for this one's report, which says from now on that it stops.
+fn announce(cx: &BrokerContext) {
+    cx.is_asked_to_stop.store(true, Ordering::Relaxed);
+    linked_brokers(cx, &cx.image()).for_each(|other| cx.links.suspect(other.id));
+}
+
+async fn until_all_stop_without_etcd(cx: &BrokerContext) {
+    let mut since = cx.clock.elapsed();
+    while cx.clock.elapsed() < since + ALL_KNOW_WITHIN {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        if cx.is_etcd_reachable()
+            || !linked_brokers(cx, &cx.image()).all(|other| cx.links.is_asked_to_stop(other.id))
+        {
+            since = cx.clock.elapsed();
+        }
+    }
 }
 
 async fn wait(elections: &Elections, limit: Duration) {

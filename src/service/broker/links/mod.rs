@@ -9,6 +9,7 @@ mod probe;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -71,6 +72,7 @@ pub fn respond(cx: &BrokerContext, probe: &LinkProbe) -> LinkReport {
 
     LinkReport {
         has_etcd,
+        is_asked_to_stop: cx.is_asked_to_stop.load(Ordering::Relaxed),
         now_ms: Some(cx.clock.now_ms()),
         state: cx.links.to(probe.from).own_state(),
         revision: image.revision,

@@ -132,11 +132,8 @@ impl ReplicaRemover {
                 "topics are deleted: their logs are removed, or kept for delete.undo.ms"
             );
         }
-        if image.controller != before.controller
-            || image.brokers != before.brokers
-            || image.broker_meta != before.broker_meta
-        {
-            // A deletion may have waited for a broker that is unregistered now.
+        if image.controller != before.controller || image.brokers != before.brokers {
+            // A deletion may have waited for a controller.
             self.unreported.extend(self.deleted.of(image).map(|topic| topic.id));
         }
         for (topic, names) in unopened {

@@ -5,10 +5,10 @@
 //! - v12+ a transactional batch adds its partition to the transaction (KIP-890).
 //! - acks=0 gets no response. If such an append fails, the connection is closed, as in Kafka: the client cannot notice it otherwise.
 
+mod acks;
 mod response;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{join_all, ready};
@@ -16,6 +16,7 @@ use kafka_protocol::protocol::StrBytes;
 use smallvec::SmallVec;
 use uuid::Uuid;
 
+use self::acks::RequestedAcks;
 use self::response::{error_response, finish_request, partition_error_response};
 use super::dispatch::endpoint::{RawApi, RequestContext, Versions, malformed};
 use super::dispatch::refused_batches::{Destination, RefusedBatches, SequencedBatch};
@@ -32,7 +33,7 @@ use crate::log::{AppendInfo, AppendOptions};
 use crate::protocol::error::ErrorCode;
 use crate::protocol::messages::produce::{PRODUCE_KEY, PartitionResponse, ProduceRequest, ProducedTopic};
 use crate::protocol::records::batch::{BatchHeader, ProducedBatch};
-use crate::replication::{Acks, Appended, Partition, PartitionError};
+use crate::replication::{Appended, Partition, PartitionError};
 use crate::security::authorizer::Operation;
 use crate::telemetry::metrics::{self, Flow};
 use crate::types::quota::Quota;
@@ -44,8 +45,6 @@ const FIRST_VERSION_WITH_TRANSACTION_ABORTABLE: i16 = 11;
 const ACKS_ALL: i16 = -1;
 const ACKS_NONE: i16 = 0;
 const ACKS_LEADER: i16 = 1;
-/// Clients without a timeout for acknowledgements send 0, but a replica still needs a moment to become leader.
-const ROLE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// `AdminUtils.ADMIN_CLIENT_ID`.
 const ADMIN_CLIENT: &str = "__admin_client";
 
@@ -101,7 +100,7 @@ fn start_appends(context: &RequestContext, request: ProduceRequest) -> TopicAppe
     let validated = validate_request(&request, permissions.as_ref());
     let mut appender = Appender {
         context,
-        acks: required_acks(context, &request),
+        acks: RequestedAcks::of(&context.broker.cx, &request),
         transactional_id: request.transactional_id.as_ref().map(|id| id.as_str().into()),
         budget: ThreadBudget::default(),
     };
@@ -150,21 +149,10 @@ fn authorize_topic(topic: &ProducedTopic, permissions: Option<&Permissions>) -> 
     Ok(())
 }
 
-/// Returns what the request waits for. After this broker's lease has expired, other brokers may already lead (rule L12).
-fn required_acks(context: &RequestContext, request: &ProduceRequest) -> Acks {
-    let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
-    let serves_when_fenced = context.broker.broker_config().etcd.outage_acks1_serve;
-    Acks {
-        all_within: (request.acks == ACKS_ALL).then_some(timeout),
-        role_timeout: timeout.clamp(ROLE_TIMEOUT_MIN, Acks::ROLE_TIMEOUT_MAX),
-        lease_over: !serves_when_fenced && context.broker.cx.may_be_deposed(),
-    }
-}
-
 /// Hands the batches of one request to their partitions.
 struct Appender<'a> {
     context: &'a RequestContext,
-    acks: Acks,
+    acks: RequestedAcks,
     transactional_id: Option<TransactionalId>,
     budget: ThreadBudget,
 }
@@ -275,7 +263,8 @@ impl Appender<'_> {
         if let Some(header) = batch.header.ok().filter(BatchHeader::is_transactional) {
             return self.append_in_transaction(partition, &header, batch, options);
         }
-        let appended = partition.append_as_leader(batch, self.acks, options);
+        let acks = self.acks.for_partition(&self.context.broker.cx, partition);
+        let appended = partition.append_as_leader(batch, acks, options);
         let partition = Arc::clone(partition);
         appended.map(move |appended| outcome_of(appended, &partition))
     }
@@ -299,7 +288,8 @@ impl Appender<'_> {
         let begins_at = options.begins_at.or(adds_partitions.then_some(0));
         let options = AppendOptions { begins_at, ..options };
         let transactions = &self.context.broker.transactions;
-        let appended = transactions.append_in_transaction(partition, batch, producer, self.acks, options);
+        let acks = self.acks.for_partition(&self.context.broker.cx, partition);
+        let appended = transactions.append_in_transaction(partition, batch, producer, acks, options);
 
         let partition = Arc::clone(partition);
         appended.map(move |appended| match appended {

@@ -205,7 +205,12 @@ impl Leader {
 
     /// Whether this broker is the only member of the ISR although there are other replicas.
     pub fn is_alone(&self) -> bool {
-        self.committed.replicas.len() > 1 && self.maximal_isr().all(|id| id == self.me.id)
+        self.committed.replicas.len() > 1 && self.in_sync_followers().next().is_none()
+    }
+
+    /// The other members of the maximal ISR.
+    pub fn in_sync_followers(&self) -> impl Iterator<Item = BrokerId> {
+        self.maximal_isr().filter(|id| *id != self.me.id)
     }
 
     /// Applies a newer image: the record, the registrations, and which brokers may have lost data. Older states of the record are

@@ -81,6 +81,11 @@ impl Partition {
         self.with_leader(Leader::has_min_isr).unwrap_or(true)
     }
 
+    /// The followers that the high watermark waits for.
+    pub fn in_sync_followers(&self) -> Vec<BrokerId> {
+        self.with_leader(|leader| leader.in_sync_followers().collect()).unwrap_or_default()
+    }
+
     /// Appends record batches as leader, and waits for the acknowledgement that `acks` requires.
     ///
     /// `batch` is the records field of one partition of a Produce request.

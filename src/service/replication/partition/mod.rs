@@ -85,6 +85,14 @@ impl Acks {
     /// acks=1 on a broker whose session has not expired.
     pub const LEADER: Self =
         Self { all_within: None, role_timeout: Self::ROLE_TIMEOUT_MAX, lease_over: false };
+
+    /// Makes acks=1 safe without a lease: the high watermark of a deposed leader does not move (rule L12).
+    pub fn at_high_watermark(self, within: Duration) -> Self {
+        if mutated(Mutation::L12BeforeHighWatermark) {
+            return Self { lease_over: false, ..self };
+        }
+        Self { all_within: Some(within), ..self }
+    }
 }
 
 /// One partition that this broker holds a replica of.

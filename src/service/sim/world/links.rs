@@ -69,6 +69,7 @@ impl World {
     fn report_of(&self, other: BrokerId, asking: BrokerId) -> Option<LinkReport> {
         let other = self.reached(asking, other)?;
         Some(LinkReport {
+            is_asked_to_stop: false,
             now_ms: None,
             state: other.links.get(&asking).map_or(LinkState::Up, Link::own_state),
             revision: other.image.revision,

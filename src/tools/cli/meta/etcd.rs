@@ -8,15 +8,17 @@ use crate::metadata::inspect::StoredCluster;
 use crate::metadata::keys::Keys;
 use crate::metadata::{ConnectionOptions, MetadataError, TlsOptions};
 
+pub(super) const DEV_CLUSTER: &str = "dev";
+
 /// How to reach the metadata of a cluster.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct EtcdArgs {
     /// Addresses of the etcd servers, separated by commas; the default is the store of `ketcd dev` [default: http://127.0.0.1:9292]
     #[arg(long = "etcd", value_name = "ENDPOINTS", env = "KETCD_ETCD_ENDPOINTS")]
     pub(super) endpoints: Option<String>,
-    /// Name of the cluster: its keys are under /ketcd/NAME
-    #[arg(long, value_name = "NAME", env = "KETCD_CLUSTER_NAME", default_value = "dev")]
-    cluster: String,
+    /// Name of the cluster: its keys are under /ketcd/NAME [default: dev]
+    #[arg(long, value_name = "NAME", env = "KETCD_CLUSTER_NAME")]
+    cluster: Option<String>,
     /// Prefix of the keys, if it is not /ketcd/NAME
     #[arg(long, value_name = "PREFIX", env = "KETCD_ETCD_PREFIX")]
     prefix: Option<String>,
@@ -49,7 +51,16 @@ impl EtcdArgs {
 
     /// Whether the user means another etcd or cluster than that of `ketcd dev` by default.
     pub fn is_named(&self) -> bool {
-        self.endpoints.is_some() || self.prefix.is_some() || self.cluster != "dev"
+        self.endpoints.is_some() || self.prefix.is_some() || self.cluster() != DEV_CLUSTER
+    }
+
+    /// Whether the user has said where the keys are.
+    pub const fn names_cluster(&self) -> bool {
+        self.cluster.is_some() || self.prefix.is_some()
+    }
+
+    fn cluster(&self) -> &str {
+        self.cluster.as_deref().unwrap_or(DEV_CLUSTER)
     }
 
     /// The keys of the cluster.
@@ -77,7 +88,7 @@ impl EtcdArgs {
     }
 
     pub fn keys(&self) -> Keys {
-        self.prefix.as_deref().map_or_else(|| Keys::of_cluster(&self.cluster), Keys::under)
+        self.prefix.as_deref().map_or_else(|| Keys::of_cluster(self.cluster()), Keys::under)
     }
 
     /// Fails if the cluster has no keys, and lists the clusters that do.

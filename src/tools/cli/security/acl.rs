@@ -84,7 +84,7 @@ pub struct AddArgs {
     /// Deny instead of allow
     #[arg(long)]
     deny: bool,
-    /// Only for clients with this IP address
+    /// Only for clients with this IP address, or in a subnet such as 10.1.0.0/16
     #[arg(long, value_name = "ADDRESS", default_value = ANY)]
     host: String,
     #[command(flatten)]

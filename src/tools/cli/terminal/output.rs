@@ -12,6 +12,7 @@ use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
 use super::screen::Screen;
 use crate::admin::Outcome;
+use crate::telemetry::stderr;
 use crate::types::Clock;
 use crate::types::text::{printable, printable_json};
 
@@ -101,9 +102,9 @@ fn write(text: &str) -> Outcome {
     Ok(out.flush()?)
 }
 
-/// Prints lines on stderr. An error is ignored, because it could only be reported there.
+/// Prints lines on stderr.
 pub fn messages(screen: &Screen) {
-    let _ = io::stderr().write_all(screen.as_bytes());
+    stderr::write(screen.as_bytes());
 }
 
 /// Prints a question on stderr, and stays in its line.

@@ -144,11 +144,6 @@ impl Cell {
         }
     }
 
-    /// Whether all leases end. A broker without a lease refuses writes with acks=1.
-    pub(super) fn ends_all_leases(self) -> bool {
-        self.place == Place::Host(ETCD) && !matches!(self.fault, Fault::Flapping | Fault::Mtu | Fault::Slow)
-    }
-
     /// The broker for which clients wait until their own timeout.
     pub(super) fn silent_broker(self) -> Option<u8> {
         let host = self.place.first();

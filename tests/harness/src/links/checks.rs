@@ -33,15 +33,10 @@ pub(super) struct Checks {
 impl Checks {
     /// Waits until the clients go on and health names the fault.
     pub async fn until_fault_is_handled(&self) {
-        let mut flows = Flow::ALL.to_vec();
-        if self.cell.ends_all_leases() {
-            flows.retain(|&flow| flow != Flow::AcksOne);
-        }
-
         let since = now_ms();
         // A client may wait for a silent host several times in a row.
         let limit = if self.cell.silent_broker().is_some() { 2 * TIMEOUT } else { TIMEOUT };
-        let goes_on = async || Progress::of(&self.history).goes_on_after(since, &flows);
+        let goes_on = async || Progress::of(&self.history).goes_on_after(since, &Flow::ALL);
         let is_right = async || self.health(|health| health.is_right(self.cell)).await;
         tokio::join!(
             self.until("clients go on during the fault", limit, goes_on),

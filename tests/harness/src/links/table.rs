@@ -20,7 +20,7 @@ after             the longest gap with acks=all that began after the fault
 lost              acknowledged records with acks=1 that are gone; after a +, those that were acknowledged after the fault
 fault, return     how long the fault lasted, and how long it then took until all was as before
 !                 above the aim
-~                 no aim: the client waits for a silent host, or writes with acks=1 while no broker has a lease
+~                 no aim: the client waits for a silent host
 ";
 const COLUMNS: [(&str, usize); 12] = [
     ("cell", 17),
@@ -92,7 +92,7 @@ impl Figures {
         let gaps = leaders.iter().flat_map(|&leader| self.gaps(library, flow, leader));
         let longest = longest_of(gaps.filter(|gap| gap.start < self.fault.end));
         let waits_for_silent_host = self.cell.silent_broker().is_some_and(|silent| leaders.contains(&silent));
-        if waits_for_silent_host || (flow == Flow::AcksOne && self.cell.ends_all_leases()) {
+        if waits_for_silent_host {
             return seconds(longest, '~');
         }
         seconds(longest, mark(self.cell.aim().is_some_and(|aim| longest > aim)))

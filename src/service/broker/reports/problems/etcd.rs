@@ -17,7 +17,7 @@ impl Reports {
         let problems = [
             of_session(&self.cx.metadata.session(), &database, || self.restore_options()),
             full_database(&database),
-            weak_members(&database.weak_members),
+            weak_members(&database.members.weak),
             database.is_corrupt.then(corrupt_member),
             rolled_back(self.rolled_back_replicas()),
             self.restore.held_values(),
@@ -77,8 +77,8 @@ fn unreachable(session: &SessionState, outage: Duration) -> Problem {
     let mut consequence = "produce and fetch go on while the in-sync replicas run. Changes and failovers wait until etcd is back";
     if session.fenced {
         fact += ", longer than this broker's session";
-        consequence = "brokers that reach etcd take over. If none does, fetch and produce with acks=all go on while the in-sync \
-                       replicas run. Writes with acks=0 or 1 to replicated partitions fail, unless etcd.outage.acks1=serve. \
+        consequence = "brokers that reach etcd take over. If none does, fetch and produce go on while the in-sync \
+                       replicas run. With etcd.outage.acks1=reject, writes with acks=0 or 1 to replicated partitions fail. \
                        Changes and failovers wait until etcd is back";
     }
 
@@ -143,10 +143,25 @@ fn weak_members(members: &[String]) -> Option<Problem> {
     let problem = Message {
         fact: &members.join("; "),
         consequence: "etcd has fewer members to lose",
-        repair: "start or replace the member (docs/failures.md). `etcdctl endpoint status --cluster` shows all",
+        repair: "start or replace the member (docs/failures.md). `etcdctl endpoint status --cluster` shows all. \
+                 If it was replaced or removed, correct etcd.endpoints",
     }
     .of(ProblemKind::EtcdMembers, members.len());
     Some(problem)
+}
+
+pub(super) fn outdated_endpoints(endpoints: &[String]) -> Option<Problem> {
+    if endpoints.is_empty() {
+        return None;
+    }
+
+    let warning = Message {
+        fact: &format!("etcd.endpoints has {}, where etcd no longer has a member", endpoints.join(" and ")),
+        consequence: "this broker neither uses nor checks the new member",
+        repair: "put the addresses of `etcdctl member list` into etcd.endpoints, and restart the brokers one by one",
+    }
+    .of(ProblemKind::EtcdEndpointsOutdated, endpoints.len());
+    Some(warning)
 }
 
 fn corrupt_member() -> Problem {

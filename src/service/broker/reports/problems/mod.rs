@@ -23,10 +23,10 @@ use crate::replication::Partition;
 impl Reports {
     /// Returns the problems that make the cluster unhealthy. May wait for a disk. Cost: only partitions with a problem are visited.
     pub fn problems(&self) -> Vec<Problem> {
-        let mut problems = disks::of_directories(&self.cx.log_dirs.directories());
+        let mut problems: Vec<_> = self.of_etcd().collect();
+        problems.extend(disks::of_directories(&self.cx.log_dirs.directories()));
         problems.extend(disks::of_logs(&self.cx.log_dirs.failing()));
         problems.extend(self.of_replication());
-        problems.extend(self.of_etcd());
         problems.extend(self.of_logs());
         problems.extend(self.drained());
         problems.extend(self.share_groups.share_problems());
@@ -42,6 +42,7 @@ impl Reports {
         warnings.extend(self.shared_racks());
         warnings.extend(self.shared_nodes());
         warnings.extend(etcd::refusals(&database));
+        warnings.extend(etcd::outdated_endpoints(&database.members.outdated_endpoints));
         warnings.extend(etcd::without_authentication(&database));
         warnings.extend(self.leaderships_drained());
         warnings.extend(self.records_set_aside());

@@ -1,5 +1,7 @@
 //! The guards of a partition. Each test fails without its guard; the simulation has only a model of a partition.
 
+use std::time::Duration;
+
 use super::Replica;
 use crate::log::AppendOptions;
 use crate::log::testing::{NOW, at, batch, build};
@@ -88,6 +90,19 @@ fn leader_refuses_acks_1_after_the_deadline_of_its_session() {
         let appended = leader.partition.append_as_leader(batch(NOW, &[b"v"]), acks, AppendOptions::default());
         assert_not_leader(&appended.wait_blocking());
         assert_eq!(leader.partition.log().log_end_offset(), at(1));
+    });
+}
+
+#[test]
+fn leader_without_a_session_does_not_acknowledge_acks_1_before_its_follower_has_fetched() {
+    guarded(&[Mutation::L12BeforeHighWatermark], || {
+        let leader = Replica::leading(&[1, 2]);
+        let acks = Acks { lease_over: true, ..Acks::LEADER }.at_high_watermark(Duration::ZERO);
+        let appended = leader.partition.append_as_leader(batch(NOW, &[b"v"]), acks, AppendOptions::default());
+
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+        assert!(matches!(runtime.block_on(appended.into_future()), Err(PartitionError::TimedOut { .. })));
+        assert_eq!(leader.partition.log().log_end_offset(), at(2));
     });
 }
 

@@ -103,6 +103,7 @@ fn checks_records(header: &BatchHeader, codec: Codec, config: &TopicConfig) -> b
     codec == Codec::None
         || config.validation_full
         || config.cleanup_compact
+        || config.max_decompressed_message_bytes < plain_bytes_max(config)
         || (!config.log_append_time && config.message_timestamp_before_max_ms != Millis::MAX)
         || target_codec(header, codec, config) != codec
 }
@@ -137,6 +138,10 @@ pub(in crate::log) fn check(
     if checks_records(&header, codec, config) {
         with_plain(codec, body, plain_bytes_max, |plain| {
             max_timestamp = check_records(&header, plain, config, now)?;
+            if codec != Codec::None && origin == Origin::Client {
+                check_record_sizes(&header, plain, config.max_decompressed_message_bytes)?;
+            }
+
             let target = target_codec(&header, codec, config);
             if target != codec {
                 checked = recompress(&header, plain, target, config);
@@ -188,6 +193,18 @@ fn check_size(size_bytes: usize, config: &TopicConfig, origin: Origin) -> Result
     }
     if over(config.segment_bytes) {
         return Err(AppendError::LargerThanSegment { size_bytes, max_bytes: config.segment_bytes });
+    }
+    Ok(())
+}
+
+fn check_record_sizes(header: &BatchHeader, plain: &[u8], max_bytes: usize) -> Result<(), AppendError> {
+    // As in Kafka, the varint with the length of a record does not count.
+    let size = |record: RecordView<'_>| {
+        record.raw.len() - 1 - record.raw.iter().take_while(|byte| **byte >= 0x80).count()
+    };
+    let mut sizes = records::walk(plain, header.record_count).map_while(Result::ok).map(size);
+    if plain.len() > max_bytes && sizes.any(|size| size > max_bytes) {
+        return Err(invalid("a record is larger than max.decompressed.message.bytes"));
     }
     Ok(())
 }

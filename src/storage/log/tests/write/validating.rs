@@ -116,6 +116,23 @@ fn records_that_are_too_large_when_decompressed_are_rejected() {
 }
 
 #[test]
+fn max_decompressed_message_bytes_limits_each_compressed_record() {
+    let fixture = Fixture::new();
+    let log = fixture.log(TopicConfig {
+        max_decompressed_message_bytes: 1_007,
+        validation_full: false,
+        ..config()
+    });
+    // The other fields of these records have seven bytes.
+    let two_of =
+        |size, codec| build(BatchBuilder::new().codec(codec, None), NOW, &[&vec![0; size], &vec![0; size]]);
+
+    append_ok(&log, two_of(1_000, Codec::Zstd));
+    append_ok(&log, two_of(1_001, Codec::None));
+    assert!(matches!(append(&log, two_of(1_001, Codec::Zstd)), Err(AppendError::InvalidRecord { .. })));
+}
+
+#[test]
 fn header_validation_does_not_decompress_records() {
     let fixture = Fixture::new();
     let log = fixture.log(TopicConfig { validation_full: false, ..config() });

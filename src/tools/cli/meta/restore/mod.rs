@@ -14,12 +14,13 @@ use self::contents::Contents;
 use self::ownership::OwnershipArgs;
 use self::plan::RestorePlan;
 use super::backup::{describe, file_at, read_backup};
-use super::etcd::EtcdArgs;
+use super::etcd::{DEV_CLUSTER, EtcdArgs};
 use crate::cli::prelude::*;
 use crate::embedded_etcd::{self, EmbeddedEtcd, EmbeddedOptions};
 use crate::metadata::backup::{Backup, FILE_NAME};
 use crate::metadata::copy::TargetState;
 use crate::metadata::image::ClusterImage;
+use crate::metadata::inspect::StoredCluster;
 use crate::metadata::{MetadataError, has_refused_rollback};
 use crate::sys::Volume;
 use crate::sys::files::read;
@@ -169,12 +170,42 @@ async fn restore_from(source: Option<Source>, args: &RestoreArgs) -> Outcome {
         }
     };
 
+    if let Some(source) = &source
+        && !args.etcd.names_cluster()
+    {
+        check_default_name(&stored, &source.backup.cluster_id, args).await?;
+    }
+
     let plan = RestorePlan::new(source, present).map_err(etcd_error)?;
     plan.print(args);
     if args.yes {
         return plan.apply(&stored, args).await;
     }
     plan.print_next_step(args);
+    Ok(())
+}
+
+/// Without `--cluster`, the metadata may go where no broker reads it.
+async fn check_default_name(stored: &StoredCluster, cluster_id: &str, args: &RestoreArgs) -> Outcome {
+    // The user of etcd may be allowed to read only its own prefix.
+    let names = stored.names_of(cluster_id).await.unwrap_or_default();
+    if let Some(other) = names.first()
+        && !names.iter().any(|name| name == DEV_CLUSTER)
+    {
+        return Err(Error::failure(format!(
+            "this etcd has the cluster {cluster_id} under the name {}",
+            names.join(" and ")
+        ))
+        .at(args.etcd.endpoints())
+        .help(format!("restore it there: --cluster {other}"))
+        .help(format!("or write a copy beside it: --cluster {DEV_CLUSTER}")));
+    }
+
+    if args.etcd.endpoints.is_some() && args.data.is_none() {
+        message!(
+            "warning: without --cluster NAME, this restores the cluster \"{DEV_CLUSTER}\". Brokers read only that of their cluster.name."
+        );
+    }
     Ok(())
 }
 
