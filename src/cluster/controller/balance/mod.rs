@@ -413,7 +413,10 @@ impl<'a> Draft<'a> {
     /// Whether a replica may move from `from` to `to`: `to` has no replica of the partition, and the partition is spread no worse.
     fn is_valid_move(&self, index: usize, from: BrokerId, to: BrokerId) -> bool {
         let replicas = self.replicas_of(index);
+        // A drain that waits for a certain rack or node would find it taken.
+        let waits_for_drain = || replicas.iter().any(|id| self.part(*id) == BrokerPolicy::Leaves);
         replicas.contains(&from)
+            && !waits_for_drain()
             && !replicas.contains(&to)
             && self.is_open(index)
             && self.locations.keeps_spread(replicas, from, to)

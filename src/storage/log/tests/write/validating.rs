@@ -119,11 +119,11 @@ fn records_that_are_too_large_when_decompressed_are_rejected() {
 fn max_decompressed_message_bytes_limits_each_compressed_record() {
     let fixture = Fixture::new();
     let log = fixture.log(TopicConfig {
-        max_decompressed_message_bytes: 1_007,
+        max_decompressed_message_bytes: 1_008,
         validation_full: false,
         ..config()
     });
-    // The other fields of these records have seven bytes.
+    // The other fields of these records have eight bytes.
     let two_of =
         |size, codec| build(BatchBuilder::new().codec(codec, None), NOW, &[&vec![0; size], &vec![0; size]]);
 
