@@ -44,8 +44,6 @@ pub enum LoggingError {
     /// The log of this process was already set up.
     #[error("logging is already set up")]
     AlreadySetUp,
-    #[error("the thread of the log cannot start: {0}")]
-    Thread(std::io::Error),
     /// The subscriber was dropped: the process is about to end.
     #[error("logging has ended")]
     Ended,
@@ -80,7 +78,6 @@ pub fn start(format: LogFormat, level: &str, colours: bool) -> Result<LogLevel, 
         .with(lines(format, || stderr::LineWriter, colours))
         .try_init()
         .map_err(|_| LoggingError::AlreadySetUp)?;
-    stderr::start_writer().map_err(LoggingError::Thread)?;
     Ok(LogLevel(handle))
 }
 

@@ -51,8 +51,10 @@ impl Queue {
 }
 
 /// From now on, only a thread of its own waits for the reader. A file has no reader, and stays without a queue, which a kill would lose.
-pub(super) fn start_writer() -> io::Result<()> {
-    if rustix::fs::fstat(io::stderr()).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode).is_file()) {
+pub fn start_writer() -> io::Result<()> {
+    if HAS_WRITER.load(Ordering::Acquire)
+        || rustix::fs::fstat(io::stderr()).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode).is_file())
+    {
         return Ok(());
     }
 

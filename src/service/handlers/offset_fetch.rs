@@ -18,6 +18,8 @@ use crate::types::{MaybeFuture, TopicId};
 
 /// First version with a field for an error of the group.
 const GROUP_ERRORS: i16 = 2;
+/// First version whose clients know UNSTABLE_OFFSET_COMMIT.
+const STABLE_OFFSETS: i16 = 7;
 /// First version with several groups.
 const OFFSETS_OF_GROUPS: i16 = 8;
 
@@ -75,7 +77,7 @@ async fn ask(broker: &Broker, access: &Access, version: i16, mut fetch: Fetch) -
         refused.extend(unknown.map(|topic| topic.refused(ErrorCode::UnknownTopicId)));
     }
 
-    let asked = if version < GROUP_ERRORS || fetch.require_stable { fetch.topics.clone() } else { None };
+    let asked = if (GROUP_ERRORS..STABLE_OFFSETS).contains(&version) { None } else { fetch.topics.clone() };
     let group = fetch.group.clone();
     let fetched = async {
         allowed?;

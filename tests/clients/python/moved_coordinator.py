@@ -1,6 +1,6 @@
 """Reads a record of the topic t, and drains its coordinator between the assignment and the request for the committed offsets.
 
-    moved_coordinator.py KETCD BOOTSTRAP
+    moved_coordinator.py KETCD BOOTSTRAP ISOLATION_LEVEL
 """
 
 import subprocess
@@ -10,9 +10,12 @@ from confluent_kafka import Consumer
 
 OFFSETS = "__consumer_offsets"
 
-ketcd, bootstrap = sys.argv[1:]
-# An earlier heartbeat would find the new coordinator.
-consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": "g", "auto.offset.reset": "earliest", "heartbeat.interval.ms": 15_000})
+ketcd, bootstrap, isolation = sys.argv[1:]
+consumer = Consumer({
+    "bootstrap.servers": bootstrap, "group.id": isolation, "isolation.level": isolation, "auto.offset.reset": "earliest",
+    # An earlier heartbeat would find the new coordinator.
+    "heartbeat.interval.ms": 15_000,
+})
 
 
 def drain_coordinator(*_):

@@ -15,7 +15,13 @@ async fn librdkafka_reads_although_its_coordinator_moves_right_after_the_assignm
     brokers.create_topic(1, "t", &[&[1, 2, 3]], &[]).await;
     Producer::new(&brokers.bootstrap(1), "t", 0, 100).await.send(1).await;
 
-    let consumer =
-        python("moved_coordinator.py").arg(program::path()).arg(brokers.bootstrap(1)).output().unwrap();
-    assert!(consumer.status.success(), "{}", String::from_utf8_lossy(&consumer.stderr));
+    for isolation in ["read_committed", "read_uncommitted"] {
+        let consumer = python("moved_coordinator.py")
+            .arg(program::path())
+            .arg(brokers.bootstrap(1))
+            .arg(isolation)
+            .output()
+            .unwrap();
+        assert!(consumer.status.success(), "{}", String::from_utf8_lossy(&consumer.stderr));
+    }
 }

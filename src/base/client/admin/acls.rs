@@ -12,11 +12,12 @@ use crate::security::authorizer::{
 /// The filter code that matches every value.
 const ANY: i8 = 1;
 
-/// Selects the ACLs of a resource and a principal; `None` matches all.
+/// Selects the ACLs of a resource, a principal and a host; `None` matches all.
 #[derive(Debug, Clone, Default)]
 pub struct Filter<'a> {
     pub resource: Option<(ResourceType, &'a str)>,
     pub principal: Option<String>,
+    pub host: Option<String>,
 }
 
 impl Filter<'_> {
@@ -26,7 +27,7 @@ impl Filter<'_> {
             .with_resource_name_filter(self.resource.map(|(_, name)| text(name)))
             .with_pattern_type_filter(ANY)
             .with_principal_filter(self.principal.as_deref().map(text))
-            .with_host_filter(None)
+            .with_host_filter(self.host.as_deref().map(text))
             .with_operation(ANY)
             .with_permission_type(ANY)
     }
@@ -39,7 +40,7 @@ pub async fn list(peer: &mut BrokerConn, filter: &Filter<'_>) -> Result<Vec<Acl>
         .with_resource_name_filter(filter.resource_name_filter)
         .with_pattern_type_filter(ANY)
         .with_principal_filter(filter.principal_filter)
-        .with_host_filter(None)
+        .with_host_filter(filter.host_filter)
         .with_operation(ANY)
         .with_permission_type(ANY);
     let response = peer.call(&request).await?;
@@ -84,12 +85,14 @@ pub async fn create(peer: &mut BrokerConn, acl: &Acl) -> Result<(), AdminError> 
 /// Deletes exactly this ACL.
 pub async fn delete(peer: &mut BrokerConn, acl: &Acl) -> Result<(), AdminError> {
     let (resource, entry) = acl;
-    let filter =
-        Filter { resource: Some((resource.kind, &resource.name)), principal: Some(entry.principal.clone()) };
+    let filter = Filter {
+        resource: Some((resource.kind, &resource.name)),
+        principal: Some(entry.principal.clone()),
+        host: Some(entry.host.clone()),
+    };
     let filter = filter
         .on_the_wire()
         .with_pattern_type_filter(resource.pattern.code())
-        .with_host_filter(Some(text(&entry.host)))
         .with_operation(entry.operation.code())
         .with_permission_type(entry.permission.code());
     send_deletion(peer, filter).await.map(drop)

@@ -5,12 +5,13 @@
 
 use std::time::Duration;
 
-use super::Millis;
+use super::{LastRun, Millis};
 
 /// Clocks that differ by no more than this are equal.
 const TOLERANCE_MS: Millis = 10_000;
 /// A jump of the median counts when it has lasted this long.
-pub const JUMP_COUNTS_AFTER: Duration = Duration::from_secs(600);
+pub const JUMP_COUNTS_AFTER: Duration = Duration::from_millis(JUMP_COUNTS_AFTER_MS.unsigned_abs());
+const JUMP_COUNTS_AFTER_MS: Millis = 600_000;
 /// By one clock, a longer time between two runs counts as a jump: the machine may have booted with a wrong one.
 const PAUSE_MAX_MS: Millis = 3_600_000;
 /// The same by two equal clocks, which may have one wrong source. It covers a weekend.
@@ -22,7 +23,7 @@ const SECOND_CLOCK_WITHIN: Duration = Duration::from_secs(15);
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Agreement {
     /// The median, without a jump that does not count yet.
-    pub accepted: Millis,
+    accepted: Millis,
     /// The two clocks in the middle, which are the same one for an odd number.
     earlier_median: Millis,
     later_median: Millis,
@@ -40,7 +41,9 @@ enum Origin {
     /// This broker's clock at its first start. It gives way to the first median of three.
     OwnClock,
     /// It gives way to a median that lies near, as soon as there is a second clock, or none can come.
-    LastRun,
+    LastRun {
+        median: Millis,
+    },
     Median,
 }
 
@@ -68,10 +71,14 @@ impl Agreement {
         }
     }
 
+    pub fn last_run(&self) -> LastRun {
+        LastRun { accepted: self.accepted, jumped_to: self.jump.map(|jump| jump.to) }
+    }
+
     /// Continues with the time of the last run.
-    pub const fn resume(&mut self, last: Millis) {
-        self.accepted = last;
-        self.origin = Origin::LastRun;
+    pub fn resume(&mut self, last: LastRun) {
+        self.accepted = last.accepted;
+        self.origin = Origin::LastRun { median: last.jumped_to.unwrap_or(last.accepted) };
         self.unconfirmed_until = None;
     }
 
@@ -99,11 +106,14 @@ impl Agreement {
     fn settles(&mut self, median: Millis, clocks: &[Millis], is_only_broker: bool) -> bool {
         let replaces = match self.origin {
             Origin::OwnClock if clocks.len() >= 3 => true,
-            Origin::LastRun if clocks.len() >= 2 || is_only_broker => {
+            Origin::LastRun { median: last } if clocks.len() >= 2 || is_only_broker => {
                 let equal = clocks.iter().filter(|clock| are_equal(**clock, median)).count();
-                let longest =
-                    if equal >= 2 || self.trusts_own_clock { CONFIRMED_PAUSE_MAX_MS } else { PAUSE_MAX_MS };
-                (-PAUSE_MAX_MS..=longest).contains(&median.saturating_sub(self.accepted))
+                let is_confirmed = equal >= 2 || self.trusts_own_clock;
+                let longest = if is_confirmed { CONFIRMED_PAUSE_MAX_MS } else { PAUSE_MAX_MS };
+                // Otherwise a broker with short runs would begin its wait again each time.
+                let has_jump_lasted =
+                    is_confirmed && (JUMP_COUNTS_AFTER_MS..=longest).contains(&median.saturating_sub(last));
+                has_jump_lasted || (-PAUSE_MAX_MS..=longest).contains(&median.saturating_sub(self.accepted))
             }
             _ => return false,
         };
@@ -123,7 +133,7 @@ impl Agreement {
     /// How long it takes from `now` until a jump counts, if there is one.
     pub fn jump_counts_in(&self, now: Duration) -> Option<Duration> {
         let since = self.jump?.since;
-        if self.origin == Origin::LastRun && now < since + SECOND_CLOCK_WITHIN {
+        if matches!(self.origin, Origin::LastRun { .. }) && now < since + SECOND_CLOCK_WITHIN {
             return None;
         }
         Some((since + JUMP_COUNTS_AFTER).saturating_sub(now))
@@ -204,7 +214,7 @@ mod tests {
         const PAUSE: Millis = 3_000_000;
         let earliest = |clocks: &[Millis], is_only_broker| {
             let mut agreement = Agreement::new(clocks[0], Duration::ZERO);
-            agreement.resume(0);
+            agreement.resume(LastRun::default());
             agreement.observe(clocks.to_vec(), is_only_broker, Duration::ZERO);
             agreement.earliest()
         };
@@ -218,7 +228,7 @@ mod tests {
         let waits = |days: &[Millis], trusts_own_clock| {
             let mut agreement =
                 Agreement { trusts_own_clock, ..Agreement::new(days[0] * DAY, Duration::ZERO) };
-            agreement.resume(0);
+            agreement.resume(LastRun::default());
             agreement.observe(days.iter().map(|days| days * DAY).collect(), days.len() == 1, Duration::ZERO);
             agreement.jump_counts_in(Duration::ZERO)
         };
@@ -229,6 +239,21 @@ mod tests {
         {
             assert_eq!(waits(days, is_trusted), Some(JUMP_COUNTS_AFTER), "{days:?}");
         }
+    }
+
+    #[test]
+    fn jump_of_a_short_run_counts_at_the_next_start_if_it_has_lasted() {
+        let next_run = |last, own| {
+            let mut agreement = Agreement { trusts_own_clock: true, ..Agreement::new(own, Duration::ZERO) };
+            agreement.resume(last);
+            agreement.observe(vec![own], true, Duration::ZERO);
+            agreement.last_run()
+        };
+
+        let after_holiday = next_run(LastRun::default(), 14 * DAY);
+        let accepted =
+            [14 * DAY + 60_000, 15 * DAY, 30 * DAY].map(|own| next_run(after_holiday, own).accepted);
+        assert_eq!(accepted, [0, 15 * DAY, 0]);
     }
 
     #[test]

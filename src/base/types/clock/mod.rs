@@ -20,6 +20,30 @@ pub use self::agreement::{JUMP_COUNTS_AFTER, are_equal};
 /// Milliseconds since the Unix epoch, as Kafka's timestamps.
 pub type Millis = i64;
 
+/// The time at the end of a broker's run.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LastRun {
+    pub accepted: Millis,
+    /// The time after a jump that did not count yet.
+    pub jumped_to: Option<Millis>,
+}
+
+impl LastRun {
+    fn map(self, convert: impl Fn(Millis) -> Millis) -> Self {
+        Self { accepted: convert(self.accepted), jumped_to: self.jumped_to.map(convert) }
+    }
+
+    /// One or two big-endian numbers. Version 0.5.0 knows only the first form.
+    pub fn encode(self) -> Vec<u8> {
+        [self.accepted].into_iter().chain(self.jumped_to).flat_map(Millis::to_be_bytes).collect()
+    }
+
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let mut times = bytes.as_chunks().0.iter().copied().map(Millis::from_be_bytes);
+        Some(Self { accepted: times.next()?, jumped_to: times.next() })
+    }
+}
+
 /// The system clock, or a clock that a test advances. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct Clock(Source);
@@ -85,8 +109,12 @@ impl Clock {
     }
 
     /// The time to store for [`Clock::resume`].
-    pub fn accepted_ms(&self) -> Millis {
-        self.agreed_ms(|time| time.agreement.lock().accepted)
+    pub fn last_run(&self) -> LastRun {
+        let Source::Broker(time) = &self.0 else {
+            return LastRun { accepted: self.now_ms(), jumped_to: None };
+        };
+        let at_boot = time.agreement.lock().last_run();
+        at_boot.map(|boot_ms| self.agreed_ms(|_| boot_ms))
     }
 
     fn agreed_ms(&self, boot_ms: impl FnOnce(&AgreedTime) -> Millis) -> Millis {
@@ -112,9 +140,9 @@ impl Clock {
         self.change_agreement(|agreement| agreement.observe(clocks, is_only_broker, self.elapsed()));
     }
 
-    /// Continues after a run that ended at `last_ms`.
-    pub fn resume(&self, last_ms: Millis) {
-        self.change_agreement(|agreement| agreement.resume(self.boot_ms(last_ms)));
+    /// Continues after an earlier run.
+    pub fn resume(&self, last: LastRun) {
+        self.change_agreement(|agreement| agreement.resume(last.map(|ms| self.boot_ms(ms))));
     }
 
     /// Lets a night between two runs count without a second clock, for a broker whose records are those of a developer.

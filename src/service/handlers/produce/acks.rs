@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::{ACKS_ALL, ACKS_LEADER, ACKS_NONE};
 use crate::broker::context::BrokerContext;
+use crate::client::reports::LinkReport;
 use crate::config::OutageAcks;
 use crate::protocol::messages::produce::ProduceRequest;
 use crate::replication::{Acks, Partition};
@@ -46,17 +47,17 @@ impl RequestedAcks {
         }
 
         let followers = partition.in_sync_followers();
-        let follows =
-            |id: &BrokerId| cx.links.recent_report_of(*id).is_some_and(|report| report.is_sender_registered);
-        if !followers.iter().all(follows) {
-            return acks;
-        }
+        let follows = |report: Option<LinkReport>| report.is_some_and(|report| report.is_sender_registered);
+        // A follower with etcd is about to take over, and the producer would then write its records twice.
+        let will_fetch =
+            |id: &BrokerId| follows(cx.links.recent_report_of(*id)) && cx.links.has_just_lacked_etcd(*id);
 
         match self.acks {
-            // A refusal would lose the records for certain.
-            ACKS_NONE => Acks { lease_over: false, ..acks },
-            // A follower with etcd is about to take over, and the producer would then write its records twice.
-            ACKS_LEADER if followers.iter().all(|id| cx.links.has_just_lacked_etcd(*id)) => {
+            // A refusal would lose the records for certain, so a follower counts until its link is broken.
+            ACKS_NONE if followers.iter().all(|id| follows(cx.links.report_of(*id))) => {
+                Acks { lease_over: false, ..acks }
+            }
+            ACKS_LEADER if followers.iter().all(will_fetch) => {
                 acks.at_high_watermark(self.timeout.max(TIMEOUT_MIN))
             }
             _ => acks,

@@ -141,8 +141,8 @@ impl LogDirs {
                 opened.broken.last().map_or_else(|| "none is configured".to_owned(), |(_, why)| why.clone());
             return Err(OpenError::NoDirectory { reason });
         }
-        if let Some(last_ms) = opened.log_dirs.iter().filter_map(|log_dir| log_dir.canary_ms()).max() {
-            options.clock.resume(last_ms);
+        if let Some(last_run) = opened.log_dirs.iter().filter_map(|log_dir| log_dir.last_run()).max() {
+            options.clock.resume(last_run);
         }
 
         let mut directories: Vec<Uuid> = opened.log_dirs.iter().map(|log_dir| log_dir.directory_id).collect();

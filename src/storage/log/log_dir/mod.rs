@@ -38,6 +38,7 @@ use super::segment::Segment;
 use crate::config::CleanerConfig;
 use crate::sys::volume::is_full;
 use crate::sys::{DirectoryLock, SendableFile, Space, Volume};
+use crate::types::clock::LastRun;
 use crate::types::{BrokerId, Clock, Millis, TopicPartition, checksum};
 
 /// A disk with less free space than this counts as full: the default of `max.message.bytes`.
@@ -322,12 +323,11 @@ impl LogDir {
     }
 
     /// The time in the file of [`LogDir::write_canary`]. Before its first call, that is the end of the last run.
-    pub fn canary_ms(&self) -> Option<Millis> {
+    pub fn last_run(&self) -> Option<LastRun> {
         let file = self.volume.read(CANARY).ok()??;
-        let stored =
-            checksum::strip(CANARY, &file).and_then(|time| time.try_into().ok()).map(Millis::from_be_bytes);
+        let stored = checksum::strip(CANARY, &file).and_then(LastRun::decode);
         // An earlier version has written no time, or a crash has left the file empty.
-        stored.or_else(|| self.volume.modified_ms(CANARY).ok()?)
+        stored.or_else(|| Some(LastRun { accepted: self.volume.modified_ms(CANARY).ok()??, jumped_to: None }))
     }
 
     /// Writes and syncs a file, to detect a disk that is dead or hangs: writes to maps and to the page cache do not fail (rule S4).
@@ -338,7 +338,11 @@ impl LogDir {
         let write = || -> io::Result<()> {
             let file = self.volume.create_file(CANARY)?;
             let _call = self.volume.pending().begin("write");
-            file.write_at(&checksum::add(CANARY, self.clock.accepted_ms().to_be_bytes().into()), 0)?;
+            let content = checksum::add(CANARY, self.clock.last_run().encode());
+            file.write_at(&content, 0)?;
+            if file.size()? > content.len() as u64 {
+                file.set_size(content.len() as u64)?;
+            }
             file.sync()
         };
         let unwritable = match write() {

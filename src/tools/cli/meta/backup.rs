@@ -138,13 +138,14 @@ pub fn read_backup(path: &Path) -> Outcome<Backup> {
 /// Cluster, revision, time and size of a backup.
 pub(super) fn describe(backup: &Backup) -> String {
     let image = backup.image();
-    let partitions = image.topics.values().map(|topic| topic.partitions.len()).sum();
+    let topics = || image.topics.values().filter(|topic| !image.is_gone(topic.id));
+    let partitions = topics().map(|topic| topic.partitions.len()).sum();
     format!(
         "cluster {} at revision {}, {}, {} with {}",
         backup.cluster_id,
         backup.revision,
         Timestamp::from_second(backup.taken_ms / 1000).unwrap_or_default(),
-        count(image.topics.len(), "topic"),
+        count(topics().count(), "topic"),
         count(partitions, "partition"),
     )
 }

@@ -28,6 +28,7 @@ use crate::server::ServerError;
 use crate::sys;
 use crate::sys::files::scratch::ScratchDir;
 use crate::telemetry::logging::{self, LogLevel};
+use crate::telemetry::stderr;
 use crate::types::{Clock, random, task};
 
 /// Makes the routes of the web UI, for a broker that is set when it has started. That UI is a higher layer: it shows the JSON of commands.
@@ -163,8 +164,7 @@ pub async fn dev(mut args: DevArgs, web_ui: WebUi) -> Outcome {
             };
             let seconds = (Clock::system().elapsed() - begun).as_secs_f64();
             let data = format!("{} ({state})", data.display());
-            // A closed stdout is not an error.
-            let _ = output::text(&Screen::lines(&screen(node, &data, security.as_ref(), seconds)));
+            output::without_waiting(Screen::lines(&screen(node, &data, security.as_ref(), seconds)));
             if is_default {
                 // This level was parsed successfully before.
                 let _ = set(&level);
@@ -207,8 +207,7 @@ impl BrokerArgs {
 
     fn print_ready_line(&self) {
         if let Some(line) = &self.ready_line {
-            // A closed stdout is not an error.
-            let _ = output::text(&Screen::lines(line));
+            output::without_waiting(Screen::lines(line));
         }
     }
 }
@@ -250,6 +249,7 @@ fn dev_flags(
 
 /// Loads the configuration and initializes logging.
 pub fn load(options: &LoadOptions, level: Option<String>) -> Outcome<(Config, LogLevel)> {
+    stderr::start_writer()?;
     let config = config::load(options).map_err(|errors| refuse(&errors))?;
     let keys = config.broker();
     let level = level.unwrap_or_else(|| keys.log_level.clone());

@@ -117,6 +117,9 @@ pub struct DeleteArgs {
     user: String,
     #[command(flatten)]
     resource: ResourceArgs,
+    /// Only the ACLs with this host, as `ketcd acl list -o wide` shows it
+    #[arg(long, value_name = "ADDRESS")]
+    host: Option<String>,
     /// Do not ask for confirmation
     #[arg(short = 'y', long)]
     yes: bool,
@@ -157,7 +160,8 @@ async fn add(args: AddArgs) -> Outcome {
 
 async fn list(args: ListArgs) -> Outcome {
     let mut cluster = connect(&args.common.connect).await?;
-    let filter = Filter { resource: args.resource.get(), principal: args.user.as_deref().map(principal) };
+    let filter =
+        Filter { resource: args.resource.get(), principal: args.user.as_deref().map(principal), host: None };
     let table = Table::new(&["PRINCIPAL", "PERMISSION", "OPERATION", "RESOURCE", "NAME", "PATTERN"]);
     args.common.output.list(
         &rows(&mut cluster, &filter).await?,
@@ -169,10 +173,11 @@ async fn list(args: ListArgs) -> Outcome {
 async fn delete(args: DeleteArgs) -> Outcome {
     let resource = args.resource.get();
     let of = resource.map_or_else(String::new, |(kind, name)| format!(" on {} {name}", word(&kind)));
+    let from = args.host.as_ref().map_or_else(String::new, |host| format!(" from {host}"));
     let mut cluster =
-        connect_and_confirm(&args.connect, args.yes, &format!("delete the ACLs for {}{of}", args.user))
+        connect_and_confirm(&args.connect, args.yes, &format!("delete the ACLs for {}{of}{from}", args.user))
             .await?;
-    let filter = Filter { resource, principal: Some(principal(&args.user)) };
+    let filter = Filter { resource, principal: Some(principal(&args.user)), host: args.host };
     let deleted = acls::delete_all(&mut cluster.first, &filter).await?;
     output::line(format!("deleted {}", count(deleted, "ACL")))
 }

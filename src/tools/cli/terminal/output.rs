@@ -86,6 +86,11 @@ pub fn text(screen: &Screen) -> Outcome {
     write(screen)
 }
 
+/// As [`text`], for a broker, which must serve although stdout is full or closed.
+pub fn without_waiting(screen: Screen) {
+    let _ = std::thread::Builder::new().spawn(move || text(&screen));
+}
+
 /// Prints one line.
 pub fn line(text: impl Display) -> Outcome {
     write(&Screen::line(text))

@@ -71,23 +71,16 @@ impl Log {
         let records = batch.bytes;
         let config = self.config_ref();
         let now = log_dir.clock.latest_ms();
-        // After a sleep, the clients of this machine have its new time before the next comparison of the clocks.
-        let record_time = now.max(log_dir.clock.now_ms());
-        let mut batch = match validate::check_if_cheap(&records, header, &config, options, record_time) {
+        let time = validate::BrokerTime { agreed: now, latest: now.max(log_dir.clock.now_ms()) };
+        let mut batch = match validate::check_if_cheap(&records, header, &config, options, time) {
             Some(Ok(batch)) => batch,
             Some(Err(error)) => return MaybeFuture::Ready(Err(error)),
             None => {
                 let appended = self.submit_as(Work::Check, move |log, state| {
                     let config = log.config();
                     let plain_bytes_max = validate::plain_bytes_max(&config);
-                    let mut batch = validate::check(
-                        &records,
-                        header,
-                        &config,
-                        options.origin,
-                        record_time,
-                        plain_bytes_max,
-                    )?;
+                    let mut batch =
+                        validate::check(&records, header, &config, options.origin, time, plain_bytes_max)?;
                     log.append_blocking(state, &mut batch, leader_epoch, options, now)
                 });
                 return self.sync_if_required(appended, &config);

@@ -31,6 +31,15 @@ const REFUSED_RECORDS_MAX: usize = 10_000;
 const NO_TIMESTAMP: Millis = -1;
 const NOT_ONE_BATCH: &str = "a produce request must have exactly one batch per partition";
 
+/// The time of an append, for the timestamps of its records.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::log) struct BrokerTime {
+    /// Decides what is too old, so that one clock that is ahead refuses nothing (rule S15).
+    pub agreed: Millis,
+    /// This machine's clock if that is later. After a sleep, its clients have that time before the next comparison of the clocks.
+    pub latest: Millis,
+}
+
 /// A validated batch. Its header has no offsets and no leader epoch yet.
 #[derive(Debug, Clone)]
 pub(in crate::log) struct ValidatedBatch {
@@ -77,7 +86,7 @@ pub(super) fn check_if_cheap(
     header: BatchHeader,
     config: &TopicConfig,
     options: AppendOptions,
-    now: Millis,
+    now: BrokerTime,
 ) -> Option<Result<ValidatedBatch, AppendError>> {
     if is_heavy(&header, config, options.is_caller_busy) {
         return None;
@@ -124,7 +133,7 @@ pub(in crate::log) fn check(
     header: BatchHeader,
     config: &TopicConfig,
     origin: Origin,
-    now: Millis,
+    now: BrokerTime,
     plain_bytes_max: usize,
 ) -> Result<ValidatedBatch, AppendError> {
     check_size(header.size_bytes(), config, origin)?;
@@ -238,7 +247,7 @@ fn check_records(
     header: &BatchHeader,
     plain: &[u8],
     config: &TopicConfig,
-    now: Millis,
+    now: BrokerTime,
 ) -> Result<Millis, AppendError> {
     let summary = records::validate(header, plain).map_err(|error| match error {
         RecordError::OffsetDelta { .. } => invalid("offset deltas must count the records from 0"),
@@ -276,7 +285,7 @@ fn refusal(
     header: &BatchHeader,
     record: &RecordView<'_>,
     config: &TopicConfig,
-    now: Millis,
+    now: BrokerTime,
 ) -> Option<RecordRefusal> {
     if config.cleanup_compact && record.key.is_none() && !header.is_control() {
         return Some(RecordRefusal::NoKey);
@@ -285,14 +294,15 @@ fn refusal(
         return header.has_log_append_time().then_some(RecordRefusal::LogAppendTime);
     }
     let timestamp = header.base_timestamp.wrapping_add(record.timestamp_delta);
-    (!is_in_bounds(timestamp, config, now)).then_some(RecordRefusal::TimestampOutOfRange { timestamp, now })
+    (!is_in_bounds(timestamp, config, now))
+        .then_some(RecordRefusal::TimestampOutOfRange { timestamp, now: now.latest })
 }
 
 /// Checks the timestamps in the header only.
 fn check_header_timestamps(
     header: &BatchHeader,
     config: &TopicConfig,
-    now: Millis,
+    now: BrokerTime,
 ) -> Result<(), AppendError> {
     let reason = if config.log_append_time {
         header.has_log_append_time().then_some(RecordRefusal::LogAppendTime)
@@ -300,27 +310,27 @@ fn check_header_timestamps(
         [header.base_timestamp, header.max_timestamp]
             .into_iter()
             .find(|timestamp| !is_in_bounds(*timestamp, config, now))
-            .map(|timestamp| RecordRefusal::TimestampOutOfRange { timestamp, now })
+            .map(|timestamp| RecordRefusal::TimestampOutOfRange { timestamp, now: now.latest })
     };
     reason.map_or(Ok(()), |reason| {
         Err(AppendError::RefusedRecords(Arc::new([RefusedRecord { index: 0, reason }])))
     })
 }
 
-fn is_in_bounds(timestamp: Millis, config: &TopicConfig, now: Millis) -> bool {
+fn is_in_bounds(timestamp: Millis, config: &TopicConfig, now: BrokerTime) -> bool {
     timestamp == NO_TIMESTAMP
-        || (now.saturating_sub(timestamp) <= config.message_timestamp_before_max_ms
-            && timestamp.saturating_sub(now) <= config.message_timestamp_after_max_ms)
+        || (now.agreed.saturating_sub(timestamp) <= config.message_timestamp_before_max_ms
+            && timestamp.saturating_sub(now.latest) <= config.message_timestamp_after_max_ms)
 }
 
 /// Writes the timestamps of the stored batch.
-fn stamp(checked: &mut ValidatedBatch, max_timestamp: Millis, config: &TopicConfig, now: Millis) {
+fn stamp(checked: &mut ValidatedBatch, max_timestamp: Millis, config: &TopicConfig, now: BrokerTime) {
     let header = &mut checked.header;
     let (timestamp, log_append_time) =
-        if config.log_append_time { (now, true) } else { (max_timestamp, false) };
+        if config.log_append_time { (now.latest, true) } else { (max_timestamp, false) };
     if header.max_timestamp != timestamp || header.has_log_append_time() != log_append_time {
         header.set_max_timestamp(timestamp, log_append_time);
-        checked.log_append_time = log_append_time.then_some(now);
+        checked.log_append_time = log_append_time.then_some(now.latest);
     }
 }
 
@@ -358,4 +368,22 @@ const fn invalid(reason: &'static str) -> AppendError {
 
 fn bad_compression(reason: impl std::fmt::Display) -> AppendError {
     AppendError::BadCompression { reason: reason.to_string().into() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::testing::config;
+
+    #[test]
+    fn clock_that_is_ahead_allows_its_own_time_and_the_agreed_one() {
+        let config = TopicConfig {
+            message_timestamp_before_max_ms: 10,
+            message_timestamp_after_max_ms: 10,
+            ..config()
+        };
+        let is_allowed =
+            |timestamp| is_in_bounds(timestamp, &config, BrokerTime { agreed: 100, latest: 900 });
+        assert_eq!([89, 90, 910, 911].map(is_allowed), [false, true, true, false]);
+    }
 }

@@ -272,6 +272,5 @@ fn print_screen(
         id = victim.map_or(0, |node| node.plan.id),
         file = victim.map_or(Path::new(""), |node| &node.plan.file).display(),
     ));
-    // A closed stdout is not an error.
-    let _ = output::text(&Screen::lines(&text));
+    output::without_waiting(Screen::lines(&text));
 }
