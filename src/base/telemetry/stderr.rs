@@ -10,9 +10,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
-use rustix::fs::FileType;
 
 use super::events;
+use crate::sys::files::read;
 use crate::warn;
 
 /// Beyond this, the oldest lines are dropped: the last ones say why a process has ended.
@@ -52,9 +52,7 @@ impl Queue {
 
 /// From now on, only a thread of its own waits for the reader. A file has no reader, and stays without a queue, which a kill would lose.
 pub fn start_writer() -> io::Result<()> {
-    if HAS_WRITER.load(Ordering::Acquire)
-        || rustix::fs::fstat(io::stderr()).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode).is_file())
-    {
+    if HAS_WRITER.load(Ordering::Acquire) || read::is_stderr_a_file() {
         return Ok(());
     }
 

@@ -6,6 +6,8 @@
 //! - v5 names the cluster and the broker that the client means to reach; another one answers REBOOTSTRAP_REQUIRED (KIP-1242).
 //! - An unknown version gets a v0 body with UNSUPPORTED_VERSION and the versions of ApiVersions (KIP-511); responses always have header v0.
 
+use std::sync::atomic::Ordering;
+
 use kafka_protocol::protocol::Request;
 
 use super::dispatch::access::Access;
@@ -23,9 +25,16 @@ impl Api for ApiVersions {
     const VERSIONS: Versions = 0..=5;
 
     fn handle(self, context: RequestContext, _: Access) -> MaybeFuture<Self::Response> {
+        context.connection.is_librdkafka.store(is_librdkafka(&self), Ordering::Relaxed);
         let described = check(&context, &self).map(|()| describe(&context));
         MaybeFuture::Ready(described.unwrap_or_else(ApiVersionsResponse::with_error))
     }
+}
+
+fn is_librdkafka(request: &ApiVersions) -> bool {
+    request.software_name.starts_with("confluent-kafka")
+        || request.software_name.contains("rdkafka")
+        || request.software_version.contains("rdkafka")
 }
 
 fn check(context: &RequestContext, request: &ApiVersions) -> Result<(), ErrorCode> {

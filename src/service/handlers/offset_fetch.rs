@@ -5,11 +5,12 @@
 //! - v9+: a member of the new protocol is fenced by its epoch (KIP-848). v10+: topic ids.
 //! - A partition without a committed offset, or one that does not exist, has offset -1 and no error.
 
+use std::sync::atomic::Ordering;
+
 use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{Api, RequestContext, Versions};
 use super::dispatch::wire::keep_first;
 use super::dispatch::wire_groups::{FIRST_VERSION_WITH_TOPIC_IDS, each, identify, poll_in_order};
-use crate::broker::Broker;
 use crate::protocol::error::ErrorCode;
 use crate::protocol::messages::offsets::{
     FetchedGroup, OffsetFetch as Fetch, OffsetFetchRequest, OffsetFetchResponse, OffsetFetchTopic as Topic,
@@ -18,8 +19,6 @@ use crate::types::{MaybeFuture, TopicId};
 
 /// First version with a field for an error of the group.
 const GROUP_ERRORS: i16 = 2;
-/// First version whose clients know UNSTABLE_OFFSET_COMMIT.
-const STABLE_OFFSETS: i16 = 7;
 /// First version with several groups.
 const OFFSETS_OF_GROUPS: i16 = 8;
 
@@ -27,7 +26,6 @@ impl Api for OffsetFetchRequest {
     const VERSIONS: Versions = 1..=10;
 
     fn handle(self, context: RequestContext, access: Access) -> MaybeFuture<Self::Response> {
-        let broker = context.broker.clone();
         let version = context.version;
         let OffsetFetchRequest { group, topics, mut groups, require_stable } = self;
         if version < OFFSETS_OF_GROUPS {
@@ -35,7 +33,7 @@ impl Api for OffsetFetchRequest {
         }
         keep_first(&mut groups, |fetch| fetch.group.clone());
         poll_in_order(async move {
-            let ask_group = |fetch: Fetch| ask(&broker, &access, version, Fetch { require_stable, ..fetch });
+            let ask_group = |fetch: Fetch| ask(&context, &access, Fetch { require_stable, ..fetch });
             let mut groups = each(groups, ask_group).await;
             if version >= OFFSETS_OF_GROUPS {
                 return OffsetFetchResponse { groups, ..OffsetFetchResponse::default() };
@@ -46,19 +44,26 @@ impl Api for OffsetFetchRequest {
     }
 }
 
-/// The error of each requested partition, beside that of its group.
-const fn error_of_partitions(of_group: ErrorCode, version: i16) -> Option<ErrorCode> {
+/// The error of each requested partition, beside that of its group. Kafka lists none from v2 on, which two clients get wrong while
+/// a coordinator moves.
+const fn error_of_partitions(of_group: ErrorCode, version: i16, is_librdkafka: bool) -> Option<ErrorCode> {
+    use ErrorCode::{CoordinatorLoadInProgress, CoordinatorNotAvailable, NotCoordinator};
     match of_group {
         _ if version < GROUP_ERRORS => Some(of_group),
-        // librdkafka finds the new coordinator, but asks it only for partitions with this error, and never reads the others (its issue 5586).
-        ErrorCode::NotCoordinator
-        | ErrorCode::CoordinatorNotAvailable
-        | ErrorCode::CoordinatorLoadInProgress => Some(ErrorCode::UnstableOffsetCommit),
+        // librdkafka asks the new coordinator only for partitions with this error (its issue 5586). With it, sarama would stay at the old one.
+        NotCoordinator | CoordinatorNotAvailable | CoordinatorLoadInProgress if is_librdkafka => {
+            Some(ErrorCode::UnstableOffsetCommit)
+        }
+        // aiokafka resets the offset of a partition that is missing, and asks again only after these two errors.
+        NotCoordinator | CoordinatorNotAvailable => Some(NotCoordinator),
+        CoordinatorLoadInProgress => Some(of_group),
         _ => None,
     }
 }
 
-async fn ask(broker: &Broker, access: &Access, version: i16, mut fetch: Fetch) -> FetchedGroup {
+async fn ask(context: &RequestContext, access: &Access, mut fetch: Fetch) -> FetchedGroup {
+    let broker = &context.broker;
+    let version = context.version;
     let has_ids = version >= FIRST_VERSION_WITH_TOPIC_IDS;
     let image = broker.image();
     let allowed = access.group(Operation::Describe, &fetch.group);
@@ -77,7 +82,7 @@ async fn ask(broker: &Broker, access: &Access, version: i16, mut fetch: Fetch) -
         refused.extend(unknown.map(|topic| topic.refused(ErrorCode::UnknownTopicId)));
     }
 
-    let asked = if (GROUP_ERRORS..STABLE_OFFSETS).contains(&version) { None } else { fetch.topics.clone() };
+    let asked = fetch.topics.clone();
     let group = fetch.group.clone();
     let fetched = async {
         allowed?;
@@ -88,7 +93,8 @@ async fn ask(broker: &Broker, access: &Access, version: i16, mut fetch: Fetch) -
 
     let error = fetched.error;
     if error != ErrorCode::None {
-        if let Some(error) = error_of_partitions(error, version) {
+        let is_librdkafka = context.connection.is_librdkafka.load(Ordering::Relaxed);
+        if let Some(error) = error_of_partitions(error, version, is_librdkafka) {
             fetched.topics = asked.into_iter().flatten().map(|topic| topic.refused(error)).collect();
         }
         return fetched;
@@ -101,4 +107,21 @@ async fn ask(broker: &Broker, access: &Access, version: i16, mut fetch: Fetch) -
     fetched.topics.retain(|topic| access.sees_topic(&topic.name));
     fetched.topics.extend(refused);
     fetched
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn partitions_of_a_coordinator_that_moves_have_the_error_after_which_the_client_asks_again() {
+        for moving in [ErrorCode::NotCoordinator, ErrorCode::CoordinatorNotAvailable] {
+            assert_eq!(error_of_partitions(moving, 7, true), Some(ErrorCode::UnstableOffsetCommit));
+            assert_eq!(
+                [3, 7].map(|version| error_of_partitions(moving, version, false)),
+                [Some(ErrorCode::NotCoordinator); 2]
+            );
+        }
+        assert_eq!(error_of_partitions(ErrorCode::GroupAuthorizationFailed, 7, true), None);
+    }
 }

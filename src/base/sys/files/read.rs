@@ -12,6 +12,11 @@ pub fn open(path: &Path) -> io::Result<impl Read + Send + 'static> {
     File::open(path)
 }
 
+pub fn is_stderr_a_file() -> bool {
+    rustix::fs::fstat(io::stderr())
+        .is_ok_and(|stat| rustix::fs::FileType::from_raw_mode(stat.st_mode).is_file())
+}
+
 /// A file that is read at given positions.
 #[derive(Debug)]
 pub struct FileReader {

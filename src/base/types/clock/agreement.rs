@@ -72,13 +72,13 @@ impl Agreement {
     }
 
     pub fn last_run(&self) -> LastRun {
-        LastRun { accepted: self.accepted, jumped_to: self.jump.map(|jump| jump.to) }
+        LastRun { accepted: self.accepted, jumped_to: self.jump.map_or(self.accepted, |jump| jump.to) }
     }
 
     /// Continues with the time of the last run.
     pub fn resume(&mut self, last: LastRun) {
         self.accepted = last.accepted;
-        self.origin = Origin::LastRun { median: last.jumped_to.unwrap_or(last.accepted) };
+        self.origin = Origin::LastRun { median: last.jumped_to };
         self.unconfirmed_until = None;
     }
 

@@ -24,23 +24,28 @@ pub type Millis = i64;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LastRun {
     pub accepted: Millis,
-    /// The time after a jump that did not count yet.
-    pub jumped_to: Option<Millis>,
+    /// The time after a jump that did not count yet. Without one, it is the accepted time.
+    pub jumped_to: Millis,
 }
 
 impl LastRun {
-    fn map(self, convert: impl Fn(Millis) -> Millis) -> Self {
-        Self { accepted: convert(self.accepted), jumped_to: self.jumped_to.map(convert) }
+    pub const fn at(ms: Millis) -> Self {
+        Self { accepted: ms, jumped_to: ms }
     }
 
-    /// One or two big-endian numbers. Version 0.5.0 knows only the first form.
+    fn map(self, convert: impl Fn(Millis) -> Millis) -> Self {
+        Self { accepted: convert(self.accepted), jumped_to: convert(self.jumped_to) }
+    }
+
+    /// Version 0.5.0 writes only the first number. If it finds both, it uses the time of their file.
     pub fn encode(self) -> Vec<u8> {
-        [self.accepted].into_iter().chain(self.jumped_to).flat_map(Millis::to_be_bytes).collect()
+        [self.accepted, self.jumped_to].map(Millis::to_be_bytes).concat()
     }
 
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let mut times = bytes.as_chunks().0.iter().copied().map(Millis::from_be_bytes);
-        Some(Self { accepted: times.next()?, jumped_to: times.next() })
+        let accepted = times.next()?;
+        Some(Self { accepted, jumped_to: times.next().unwrap_or(accepted) })
     }
 }
 
@@ -111,7 +116,7 @@ impl Clock {
     /// The time to store for [`Clock::resume`].
     pub fn last_run(&self) -> LastRun {
         let Source::Broker(time) = &self.0 else {
-            return LastRun { accepted: self.now_ms(), jumped_to: None };
+            return LastRun::at(self.now_ms());
         };
         let at_boot = time.agreement.lock().last_run();
         at_boot.map(|boot_ms| self.agreed_ms(|_| boot_ms))

@@ -61,6 +61,7 @@ fn connection(broker: &Broker, login: Login, address: IpAddr) -> Connection {
         share_sessions: ShareConnection::default(),
         fetch_pace: FetchPace::default(),
         fetch_rotation: FetchRotation::default(),
+        is_librdkafka: false.into(),
         login,
     }
 }

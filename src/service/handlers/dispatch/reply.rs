@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -27,6 +28,8 @@ pub struct Connection {
     pub share_sessions: ShareConnection,
     pub fetch_pace: FetchPace,
     pub fetch_rotation: FetchRotation,
+    /// Its ApiVersions request has named that library, or one of its bindings.
+    pub is_librdkafka: AtomicBool,
     /// Who the client is.
     pub login: Login,
 }

@@ -327,7 +327,7 @@ impl LogDir {
         let file = self.volume.read(CANARY).ok()??;
         let stored = checksum::strip(CANARY, &file).and_then(LastRun::decode);
         // An earlier version has written no time, or a crash has left the file empty.
-        stored.or_else(|| Some(LastRun { accepted: self.volume.modified_ms(CANARY).ok()??, jumped_to: None }))
+        stored.or_else(|| self.volume.modified_ms(CANARY).ok()?.map(LastRun::at))
     }
 
     /// Writes and syncs a file, to detect a disk that is dead or hangs: writes to maps and to the page cache do not fail (rule S4).
@@ -338,11 +338,7 @@ impl LogDir {
         let write = || -> io::Result<()> {
             let file = self.volume.create_file(CANARY)?;
             let _call = self.volume.pending().begin("write");
-            let content = checksum::add(CANARY, self.clock.last_run().encode());
-            file.write_at(&content, 0)?;
-            if file.size()? > content.len() as u64 {
-                file.set_size(content.len() as u64)?;
-            }
+            file.write_at(&checksum::add(CANARY, self.clock.last_run().encode()), 0)?;
             file.sync()
         };
         let unwritable = match write() {
