@@ -120,9 +120,12 @@ impl Broker {
             format!("admin.listen={host}:{}", port + 100),
             format!("log.dirs={}", data.display()),
             format!("etcd.endpoints={etcd}"),
-            // The disk of the machine may be nearly full.
-            "replica.replacement.disk.percent=100".to_owned(),
         ]);
+        // The disk of the machine may be nearly full. The first two releases refuse this key.
+        if std::env::var_os("KETCD_EARLIER").is_none() {
+            broker.add_settings(&["replica.replacement.disk.percent=100"]);
+        }
+
         let mut broker = broker.with_long_limits();
         broker.add_settings(settings);
         broker
