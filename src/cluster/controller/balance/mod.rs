@@ -129,24 +129,13 @@ pub fn plan(members: &[Member], partitions: &[PartitionAssignment], goal: Goal, 
     let locations = Locations::new(members);
     let mut draft = Draft::new(members, &locations, partitions, most);
     match goal {
-        Goal::Leave | Goal::Replace | Goal::Even | Goal::Spread => draft.empty_leaving(goal),
+        Goal::Leave | Goal::Replace => draft.empty_leaving(goal),
         Goal::Back => draft.move_back(),
-    }
-    if matches!(goal, Goal::Even | Goal::Spread) {
-        draft.spread_over_racks();
-        if goal == Goal::Spread {
-            draft.spread_over_nodes();
-        }
-        draft.even_replicas_by_size();
-        if goal == Goal::Spread {
-            // A replica that has moved to another rack may have made way for one that shares a node.
-            while draft.spread_over_nodes() {
-                draft.even_replicas_by_size();
+        Goal::Even | Goal::Spread => {
+            draft.balance_replicas(goal);
+            if !draft.is_full() {
+                return draft.with_even_leaders();
             }
-            draft.exchange_between_disks();
-        }
-        if !draft.is_full() {
-            return draft.with_even_leaders();
         }
     }
     draft.into_plan()
@@ -313,7 +302,29 @@ impl<'a> Draft<'a> {
         self.members.get(&id).is_some_and(has_room)
     }
 
+    fn balance_replicas(&mut self, goal: Goal) {
+        // A replica that leaves a rack or a node may make way for one that an earlier step could not move.
+        while !self.is_full() {
+            let before = self.replicas.clone();
+            self.empty_leaving(goal);
+            self.spread_over_racks();
+            if goal == Goal::Spread {
+                self.spread_over_nodes();
+            }
+            self.even_replicas_by_size();
+            if self.replicas == before {
+                break;
+            }
+        }
+
+        if goal == Goal::Spread {
+            self.exchange_between_disks();
+        }
+    }
+
     fn empty_leaving(&mut self, goal: Goal) {
+        self.stuck.clear();
+
         // Small partitions fit between large ones, but could leave no room for those.
         let mut largest_first: Vec<_> = self.partitions.iter().enumerate().collect();
         largest_first.sort_by_key(|(_, placed)| Reverse(placed.size_bytes));
@@ -382,9 +393,8 @@ impl<'a> Draft<'a> {
     }
 
     /// Moves replicas that are on the same node to nodes that the partition uses less: from the broker with the most replicas to that with
-    /// the fewest. Returns whether any has moved.
-    fn spread_over_nodes(&mut self) -> bool {
-        let mut has_moved = false;
+    /// the fewest.
+    fn spread_over_nodes(&mut self) {
         for index in 0..self.partitions.len() {
             while self.is_open(index) {
                 let replicas = self.replicas_of(index);
@@ -400,10 +410,8 @@ impl<'a> Draft<'a> {
                 );
                 let Some((from, to)) = best else { break };
                 self.replace(index, from, to);
-                has_moved = true;
             }
         }
-        has_moved
     }
 
     fn may_move(&self, index: usize, from: BrokerId, to: BrokerId) -> bool {
@@ -413,10 +421,7 @@ impl<'a> Draft<'a> {
     /// Whether a replica may move from `from` to `to`: `to` has no replica of the partition, and the partition is spread no worse.
     fn is_valid_move(&self, index: usize, from: BrokerId, to: BrokerId) -> bool {
         let replicas = self.replicas_of(index);
-        // A drain that waits for a certain rack or node would find it taken.
-        let waits_for_drain = || replicas.iter().any(|id| self.part(*id) == BrokerPolicy::Leaves);
         replicas.contains(&from)
-            && !waits_for_drain()
             && !replicas.contains(&to)
             && self.is_open(index)
             && self.locations.keeps_spread(replicas, from, to)

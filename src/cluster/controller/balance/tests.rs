@@ -365,14 +365,6 @@ proptest! {
     }
 
     #[test]
-    fn second_plan_is_empty_after_first_is_applied((members, partitions) in cluster()) {
-        let first = plan(&members, &partitions, Goal::Spread, usize::MAX);
-        let after = applied(&partitions, &first);
-        let second = plan(&members, &after, Goal::Spread, usize::MAX);
-        prop_assert!(second.is_empty(), "{:?}", second);
-    }
-
-    #[test]
     fn partitions_spread_over_no_fewer_racks_than_before((mut members, partitions) in cluster()) {
         members.iter_mut().for_each(|member| member.part = BrokerPolicy::Takes);
         let plan = plan(&members, &partitions, Goal::Spread, usize::MAX);
@@ -445,5 +437,18 @@ proptest! {
         if is_simple {
             prop_assert!(held.iter().max().unwrap() - held.iter().min().unwrap() <= 1, "{:?}", held);
         }
+    }
+}
+
+proptest! {
+    // One move makes way for another in about one cluster of a thousand.
+    #![proptest_config(support::property(2_500))]
+
+    #[test]
+    fn second_plan_is_empty_after_first_is_applied((members, partitions) in cluster()) {
+        let first = plan(&members, &partitions, Goal::Spread, usize::MAX);
+        let after = applied(&partitions, &first);
+        let second = plan(&members, &after, Goal::Spread, usize::MAX);
+        prop_assert!(second.is_empty(), "{:?}", second);
     }
 }
