@@ -19,14 +19,17 @@ use crate::security::stream::{self, Stream};
 use crate::security::subject::subject;
 use crate::telemetry::labels::CloseLabel;
 
-/// Time limit for the first bytes of a TLS handshake, for its rest, and for SASL authentication after it (rule X5).
+/// Time limit for the first bytes of a TLS handshake, and for SASL authentication after it (rule X5).
 pub(super) const IDENTIFIED_WITHIN: Duration = Duration::from_secs(10);
+/// Time limit for the rest of a handshake. After a restart the machines of the clients are busy too. The Java client and librdkafka allow
+/// themselves this long, and one that is disconnected sooner only comes again.
+const HANDSHAKE_WITHIN: Duration = Duration::from_secs(30);
 /// The handshakes that a data thread begins before it serves its other connections again.
 const HANDSHAKES_PER_ROUND: usize = 16;
 
 /// The clients that wait for a TLS handshake on one data thread.
 ///
-/// After a restart, the signatures for all clients may take longer than [`IDENTIFIED_WITHIN`]. If they all began at once, each would run out
+/// After a restart, the signatures for all clients may take longer than [`HANDSHAKE_WITHIN`]. If they all began at once, each would run out
 /// of time behind the others, and come again. So they wait here, where their time does not count.
 #[derive(Debug)]
 pub(super) struct HandshakeQueue(Semaphore);
@@ -60,12 +63,13 @@ pub(super) async fn secure(
     queue: &HandshakeQueue,
 ) -> Result<Stream, CloseEvent> {
     let Some(tls) = &identification.tls else { return Ok(stream::Plain(socket)) };
-    let too_slow = |_| {
-        let what = format!("no TLS handshake within {IDENTIFIED_WITHIN:?}");
+    let too_slow = |limit: Duration| {
+        let what = format!("no TLS handshake within {limit:?}");
         CloseEvent::logged(CloseLabel::NotAuthenticated, what, "check that client")
     };
 
-    let first_bytes = timeout(IDENTIFIED_WITHIN, socket.readable()).await.map_err(too_slow)?;
+    let first_bytes =
+        timeout(IDENTIFIED_WITHIN, socket.readable()).await.map_err(|_| too_slow(IDENTIFIED_WITHIN))?;
     first_bytes.map_err(|error| handshake_failed(&error))?;
     queue.wait().await;
     // A client that has given up meanwhile needs no signature.
@@ -74,7 +78,7 @@ pub(super) async fn secure(
     }
 
     let handshake = TlsAcceptor::from(tls.config()).accept(socket);
-    let ended = timeout(IDENTIFIED_WITHIN, handshake).await.map_err(too_slow)?;
+    let ended = timeout(HANDSHAKE_WITHIN, handshake).await.map_err(|_| too_slow(HANDSHAKE_WITHIN))?;
     let stream = ended.map_err(|error| handshake_failed(&error))?;
 
     if !identification.needs_sasl {

@@ -13,7 +13,7 @@ pub struct Authority {
 impl Authority {
     /// Creates `NAME.pem`, the certificate that both sides trust.
     pub fn new(folder: &Path, name: &str) -> Self {
-        let key = KeyPair::generate().unwrap();
+        let key = new_key();
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.distinguished_name.push(DnType::CommonName, name);
@@ -30,7 +30,7 @@ impl Authority {
 
     /// As [`Authority::identity`], after `change`.
     pub fn identity_with(&self, name: &str, change: impl FnOnce(&mut CertificateParams)) -> PathBuf {
-        let key = KeyPair::generate().unwrap();
+        let key = new_key();
         let names = vec!["localhost".to_owned(), "127.0.0.1".to_owned()];
         let mut params = CertificateParams::new(names).unwrap();
         params.distinguished_name.push(DnType::CommonName, name);
@@ -42,4 +42,9 @@ impl Authority {
         std::fs::write(path("pem"), format!("{}{certificate}", key.serialize_pem())).unwrap();
         path("pem")
     }
+}
+
+/// With rcgen's default, P-384, a client needs milliseconds to verify a server, and one test plays 10,000 clients on one thread.
+fn new_key() -> KeyPair {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap()
 }
