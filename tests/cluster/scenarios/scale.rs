@@ -36,6 +36,9 @@ fn adding_and_removing_brokers_loses_no_record() {
         let window = load.window("while three brokers share");
         let (_, output) = ketcd(&cluster, &["cluster", "rebalance", "--dry-run"]);
         assert!(output.contains("would be copied"), "{output}");
+        let (_, plain) = ketcd(&cluster, &["cluster", "rebalance", "--dry-run", "-o", "plain"]);
+        let row = plain.lines().find(|line| line.starts_with(TOPIC));
+        assert_eq!(row.map(|row| row.split('\t').count()), Some(4), "{plain}");
         assert_eq!(
             shares(&cluster.view(TOPIC).await, 1),
             (PARTITIONS as usize, PARTITIONS as usize),

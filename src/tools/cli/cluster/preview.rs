@@ -47,6 +47,13 @@ pub(super) fn moves(moves: &[PlannedMove], format: Format) -> Screen {
     if moves.is_empty() {
         return Screen::default();
     }
+
+    // Scripts take the last column for the target.
+    if format == Format::Plain {
+        let table = Table::new(&["TOPIC", "PARTITION", "FROM", "TO"]);
+        return table.rows(moves, |it| json!([it.topic, it.partition, it.from, it.to])).render(format);
+    }
+
     let table = Table::new(&["TOPIC", "PARTITION", "FROM", "TO", "SIZE"]);
     table
         .rows(moves, |it| json!([it.topic, it.partition, it.from, it.to, words::bytes(it.bytes)]))
