@@ -187,8 +187,11 @@ async fn restore_from(source: Option<Source>, args: &RestoreArgs) -> Outcome {
 
 /// Without `--cluster`, the metadata may go where no broker reads it.
 async fn check_default_name(stored: &StoredCluster, cluster_id: &str, args: &RestoreArgs) -> Outcome {
-    // The user of etcd may be allowed to read only its own prefix.
-    let names = stored.names_of(cluster_id).await.unwrap_or_default();
+    let names = match stored.names_of(cluster_id).await {
+        // The user of etcd may be allowed to read only its own prefix.
+        Err(MetadataError::Refused { .. }) => Vec::new(),
+        names => names.map_err(|error| args.etcd.error(&error))?,
+    };
     if let Some(other) = names.first()
         && !names.iter().any(|name| name == DEV_CLUSTER)
     {
