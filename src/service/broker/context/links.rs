@@ -90,11 +90,10 @@ impl Links {
         self.peers.lock().get(&id)?.report
     }
 
-    /// As [`Links::report_of`], if that report has only just arrived.
-    pub fn recent_report_of(&self, id: BrokerId) -> Option<LinkReport> {
-        let link = self.to(id);
-        let since = self.clock.elapsed().saturating_sub(REPORT_AGE_MAX + link.extra_time());
-        if link.has_responded_since(since) { self.report_of(id) } else { None }
+    /// As [`Links::report_of`], if that report has only just arrived, or at most `extra_time` earlier.
+    pub fn recent_report_of(&self, id: BrokerId, extra_time: Duration) -> Option<LinkReport> {
+        let since = self.clock.elapsed().saturating_sub(REPORT_AGE_MAX + extra_time);
+        if self.to(id).has_responded_since(since) { self.report_of(id) } else { None }
     }
 
     /// Whether a broker lacks etcd, or has only found it again a little sooner than others.

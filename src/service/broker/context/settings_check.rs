@@ -70,8 +70,9 @@ impl BrokerContext {
     fn is_outage_for_all(&self) -> bool {
         let image = self.image();
         image.broker_meta.keys().chain(image.brokers.keys()).filter(|id| **id != self.id()).all(|id| {
+            // Records are removed on this evidence, so a slow link gets no extra time.
             self.links
-                .recent_report_of(*id)
+                .recent_report_of(*id, Duration::ZERO)
                 .is_some_and(|report| !report.has_etcd && report.revision <= image.revision)
         })
     }

@@ -49,6 +49,7 @@ fn announce(cx: &BrokerContext) {
     linked_brokers(cx, &cx.image()).for_each(|other| cx.links.suspect(other.id));
 }
 
+/// This runs beside [`wait`], whose requests to etcd stall during an outage.
 async fn until_all_stop_without_etcd(cx: &BrokerContext) {
     let mut since = cx.clock.elapsed();
     while cx.clock.elapsed() < since + ALL_KNOW_WITHIN {

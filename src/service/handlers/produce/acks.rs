@@ -49,8 +49,10 @@ impl RequestedAcks {
         let followers = partition.in_sync_followers();
         let follows = |report: Option<LinkReport>| report.is_some_and(|report| report.is_sender_registered);
         // A follower with etcd is about to take over, and the producer would then write its records twice.
-        let will_fetch =
-            |id: &BrokerId| follows(cx.links.recent_report_of(*id)) && cx.links.has_just_lacked_etcd(*id);
+        let will_fetch = |id: &BrokerId| {
+            let report = cx.links.recent_report_of(*id, cx.links.to(*id).extra_time());
+            follows(report) && cx.links.has_just_lacked_etcd(*id)
+        };
 
         match self.acks {
             // A refusal would lose the records for certain, so a follower counts until its link is broken.

@@ -36,7 +36,7 @@ impl Checks {
         let since = now_ms();
         // A client may wait for a silent host several times in a row.
         let limit = if self.cell.silent_broker().is_some() { 2 * TIMEOUT } else { TIMEOUT };
-        let goes_on = async || Progress::of(&self.history).goes_on_after(since, &Flow::ALL);
+        let goes_on = async || Progress::of(&self.history).goes_on_after(since);
         let is_right = async || self.health(|health| health.is_right(self.cell)).await;
         tokio::join!(
             self.until("clients go on during the fault", limit, goes_on),
@@ -54,7 +54,7 @@ impl Checks {
         self.until(&format!("the cluster is healthy {when}"), 2 * TIMEOUT, is_whole).await;
 
         let since = now_ms();
-        let goes_on = async || Progress::of(&self.history).goes_on_after(since, &Flow::ALL);
+        let goes_on = async || Progress::of(&self.history).goes_on_after(since);
         self.until(&format!("clients go on {when}"), TIMEOUT, goes_on).await;
     }
 

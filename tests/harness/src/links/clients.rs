@@ -75,10 +75,10 @@ impl Progress {
     }
 
     /// The error names the clients that lack an acknowledgement after `since` in some partition.
-    pub fn goes_on_after(&self, since: u64, flows: &[Flow]) -> Result<(), String> {
+    pub fn goes_on_after(&self, since: u64) -> Result<(), String> {
         let mut waiting = Vec::new();
         for library in LIBRARIES {
-            for &flow in flows {
+            for flow in Flow::ALL {
                 let waits = |leader| self.times(library, flow, leader).last() <= Some(&since);
                 if BROKERS.into_iter().any(waits) {
                     waiting.push(flow.client(library));
