@@ -1,4 +1,4 @@
-//! The metadata of ketcd in other forms: resource files, and the metadata log of Apache Kafka.
+//! The metadata of ketcd in other forms: resource files, and the metadata of Apache Kafka.
 #![cfg(target_os = "linux")]
 #![deny(unsafe_code)]
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]

@@ -332,7 +332,7 @@ fn damaged_copies_are_refused(original: &Path) {
     );
     copy(
         &|at| std::fs::write(at.join("meta.properties"), "version=0\nbroker.id=1\n").unwrap(),
-        "3.7 and later",
+        "--zookeeper HOSTS",
     );
 
     let here = directory();

@@ -8,6 +8,7 @@ const FILE: &str = "deploy/helm/ketcd/values.schema.json";
 
 const BOOLEAN: &str = "^(true|True|TRUE|false|False|FALSE)$";
 const FRACTION: &str = "^-?[0-9]*[.]?[0-9]+([eE][-+]?[0-9]+)?$";
+const NODE_ID: &str = "^([0-9]+|[0-9]*[{]([0-9]+[+])?ordinal[}])?$";
 const SIZE: &str = "^(-?[0-9]+|[0-9.]+ *([kKmMgGtTpP][iI]?)?[bB]?)$";
 const TIME: &str = "^(-?[0-9]+|([0-9.]+ *(ms|msec|millis|s|sec|secs|seconds?|m|min|mins|minutes?|h|hr|hrs|hours?|d|days?|w|weeks?|M|months?|y|years?) *)+)$";
 
@@ -22,8 +23,9 @@ const OF_LISTENERS: [&str; 6] = [
 ];
 
 /// The pattern of a quoted number. `minimum` does not apply to a text, so the broker checks the exact range.
-const fn quoted_number(key: &Key) -> &'static str {
+fn quoted_number(key: &Key) -> &'static str {
     match (key.kind, &key.check) {
+        _ if key.name == "node.id" => NODE_ID,
         (Kind::Double, _) => FRACTION,
         (_, Check::AtLeast(1..) | Check::Between(1.., _)) => "^[1-9][0-9]*$",
         (_, Check::AtLeast(0) | Check::Between(0, _)) => "^[0-9]+$",

@@ -36,6 +36,8 @@ fn helm_refuses_values_that_broker_would_refuse() {
         ("config: {log.segment.bytes: 3 large}", "log.segment.bytes"),
         ("tiered: {url: 's3://key:secret@bucket'}", "url"),
         ("replica: 3", "replica"),
+        ("adopt: {enabled: true}", "Kafka's user and group"),
+        ("extraBootstrapService: ketcd", "has a Service ketcd"),
         ("replicas: three", "replicas"),
         ("{replicas: '2', etcd: {type: embedded}}", "replicas"),
         ("config: {min.insync.replicas: '0'}", "min.insync.replicas"),
@@ -60,6 +62,21 @@ fn helm_refuses_values_that_broker_would_refuse() {
         let error = rendered.expect_err(values);
         assert!(error.contains(reason), "{values}: {error}");
     }
+}
+
+#[test]
+fn adoption_has_the_settings_and_the_mount_of_the_broker() {
+    let values =
+        "{adopt: {enabled: 'true'}, podSecurityContext: {fsGroup: 0}, config: {node.id: '{100+ordinal}'}}";
+    let Some(rendered) = with_values(values) else { return };
+    let objects = rendered.unwrap();
+    assert_eq!(variable(&objects, "KETCD_NODE_ID"), "{100+ordinal}");
+
+    let pod = &named(&objects, "StatefulSet", "ketcd")["spec"]["template"]["spec"];
+    let [adoption, broker] = ["initContainers", "containers"].map(|kind| &pod[kind][0]);
+    assert_eq!(adoption["env"], broker["env"]);
+    assert_eq!(adoption["volumeMounts"][0], broker["volumeMounts"][0]);
+    assert_eq!(pod["securityContext"]["fsGroup"], 0);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Installs Apache Kafka: the tests run its tools against ketcd, and its broker for comparison. Of Kafka 3.9 it installs the broker.
+# Installs Apache Kafka: the tests run its tools against ketcd, and its broker for comparison.
+# Of the versions 2.8, 3.3 and 3.9 it installs the broker, with ZooKeeper.
 # shellcheck source=tests/setup/lib.sh
 . "$(dirname "$0")/lib.sh"
 need_or_leave kafka javac "JDK"
@@ -46,7 +47,7 @@ hash=$(inputs_hash "$0" "$repository/tests/setup/java.options" <(java -version 2
 is_installed kafka "$hash" && { say "kafka: ready"; exit 0; }
 
 fetch kafka "$from/pom.xml" "Apache Kafka's broker and tools (140 MB)"
-fetch kafka-3.9 "$from/3.9/pom.xml" "the broker of Kafka 3.9 (50 MB)"
+for version in 2.8 3.3 3.9; do fetch "kafka-$version" "$from/$version/pom.xml" "the broker of Kafka $version (50 MB)"; done
 fetch kafka-tiered "$from/tiered/pom.xml" "Kafka's store in a folder"
 say "kafka: compiling the tool runner"
 rm -rf "$peers/kafka/classes"

@@ -113,6 +113,13 @@ listeners:
 #      # Or the routes attach to one of yours.
 #      parentRefs: [{name: shared, namespace: gateways, sectionName: kafka}]
 
+# The name of one more Service with the ports of all listeners, such as that at which the clients of Kafka began.
+extraBootstrapService: ""
+
+# The pods take over the logs of Apache Kafka on their volumes: see "On Kubernetes" in docs/migration.md.
+adopt:
+  enabled: false
+
 etcd:
   # bundled: three members of this chart. external: those at `endpoints`, never the control plane's.
   # embedded: inside of the only broker, for development.

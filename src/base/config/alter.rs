@@ -151,7 +151,7 @@ pub fn validate_change(
     changes: &[Change],
 ) -> Result<BTreeMap<String, String>, AlterError> {
     let under = |key: &Key| match owner {
-        Owner::Topic | Owner::Group => config.topic_default(key, dynamic),
+        Owner::Topic | Owner::Group => config.settings().topic_default(key, dynamic),
         Owner::Broker | Owner::AllBrokers => Some(config.settings().get(key.name)?.value),
     };
     let after = apply(owner, current, changes, under)?;
@@ -463,7 +463,7 @@ fn check_group(config: &Config, dynamic: &Dynamic<'_>, diff: Diff<'_>) -> Result
     let number = |name: &str| {
         let key = GROUP_KEYS.get(name).expect("the caller names a key of the registry");
         let set = diff.after.get(name).and_then(|text| value::parse(key, text).ok());
-        set.or_else(|| config.topic_default(key, dynamic)).map_or(0, |value| value.integer())
+        set.or_else(|| config.settings().topic_default(key, dynamic)).map_or(0, |value| value.integer())
     };
     for Key { name, .. } in GROUP_KEYS.iter().filter(|key| diff.new_value(key.name).is_some()) {
         let bound = |which: &str| {

@@ -136,7 +136,7 @@ impl Config {
 
         // The default of a coarser synonym does not apply if a finer synonym is set. Source and value follow topic_config.
         let source = synonyms.iter().map(|it| it.source).find(|source| *source != ConfigSource::Default);
-        let value = set.cloned().or_else(|| Some(self.topic_default(key, dynamic)?.to_text()));
+        let value = set.cloned().or_else(|| Some(self.settings().topic_default(key, dynamic)?.to_text()));
         row(key, value, source.unwrap_or(ConfigSource::Default), synonyms)
     }
 

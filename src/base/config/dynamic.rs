@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::key::{Key, Synonym};
 use super::load::Config;
+use super::merge::Settings;
 use super::registry::{
     BROKER_KEYS, Balancing, CleanerConfig, ConnectionLimits, DeadLetterConfig, GroupConfig, RemoteLimits,
     TOPIC_KEYS, TopicConfig, TransactionConfig,
@@ -57,6 +58,19 @@ fn parse(key: &Key, text: &str, instead: &[(&str, &str)]) -> Option<Value> {
     })
 }
 
+impl Settings {
+    /// Returns the value of a key of topics or groups for those that do not set it, in the unit of that key.
+    pub(super) fn topic_default(&self, key: &Key, dynamic: &Dynamic<'_>) -> Option<Value> {
+        let set = key.synonyms.iter().find_map(|synonym| {
+            let set = dynamic.get(BROKER_KEYS.get(synonym.name)?);
+            let value = set.or_else(|| Some(self.layers(synonym.name).next()?.value.clone()))?;
+            Some(converted(value, *synonym))
+        });
+        // If no broker key is set, its default is the same as that of the topic key.
+        set.or_else(|| key.default_value())
+    }
+}
+
 impl Config {
     /// Returns a topic's configuration. `overrides` are the topic's own keys; unknown keys and invalid values are ignored, as in
     /// [`Dynamic`].
@@ -67,24 +81,13 @@ impl Config {
         let value = |name: &str| {
             let key = TOPIC_KEYS.get(name).expect("the caller names a key of the registry");
             let own = overrides.get(name).and_then(|text| parse(key, text, &KEEP_ALL_RECORDS));
-            own.or_else(|| self.topic_default(key, dynamic)).unwrap_or(Value::UNSET)
+            own.or_else(|| self.settings().topic_default(key, dynamic)).unwrap_or(Value::UNSET)
         };
         let mut topic = TopicConfig::new(&value);
         if overrides.contains_key("internal.segment.bytes") {
             topic.segment_bytes = value("internal.segment.bytes").into();
         }
         topic
-    }
-
-    /// Returns the value of a key of topics or groups for those that do not set it, in the unit of that key.
-    pub(super) fn topic_default(&self, key: &Key, dynamic: &Dynamic<'_>) -> Option<Value> {
-        let set = key.synonyms.iter().find_map(|synonym| {
-            let set = dynamic.get(BROKER_KEYS.get(synonym.name)?);
-            let value = set.or_else(|| Some(self.settings().layers(synonym.name).next()?.value.clone()))?;
-            Some(converted(value, *synonym))
-        });
-        // If no broker key is set, its default is the same as that of the topic key.
-        set.or_else(|| key.default_value())
     }
 
     /// Returns the effective value of a broker key.

@@ -32,6 +32,32 @@ pub struct Listeners {
     pub inter_broker: Option<(String, SecurityProtocol)>,
 }
 
+/// The listeners for clients and brokers, also of settings with which no broker would start here. A port that is not known is 0.
+pub(super) fn bound(settings: &Settings) -> Vec<ListenerConfig> {
+    let is_derived = settings.is_set_by_user("advertised.listeners") && !settings.is_set_by_user("listeners");
+    let controllers = settings.list("controller.listener.names");
+    let listener = |text: &String| {
+        let (name, address) = text.split_once("://")?;
+        if controllers.iter().any(|controller| controller.eq_ignore_ascii_case(name)) {
+            return None;
+        }
+
+        let (host, port) = address.rsplit_once(':').unwrap_or_default();
+        let protocol = protocol_of_listener(settings, name).unwrap_or(SecurityProtocol::Plaintext);
+        Some(ListenerConfig {
+            name: name.to_ascii_uppercase(),
+            host: if is_derived { "" } else { host.trim_matches(['[', ']']) }.to_owned(),
+            port: port.parse().unwrap_or_default(),
+            security: security::of_listener(settings, name, protocol, &mut Vec::new()),
+        })
+    };
+    settings
+        .list(if is_derived { "advertised.listeners" } else { "listeners" })
+        .iter()
+        .filter_map(listener)
+        .collect()
+}
+
 /// Builds the listeners. Errors are added to `problems`.
 pub fn build(settings: &Settings, host_name: &str, problems: &mut Vec<Problem>) -> Listeners {
     let controllers: BTreeSet<String> =

@@ -10,6 +10,7 @@
 pub mod alter;
 mod broker;
 mod checks;
+pub mod compare;
 pub mod describe;
 mod dynamic;
 pub mod initial_topics;

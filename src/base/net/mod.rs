@@ -7,6 +7,7 @@
 
 mod attempts;
 mod dns;
+pub mod relay;
 #[cfg(test)]
 mod tests;
 mod unconfirmed;

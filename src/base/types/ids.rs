@@ -226,6 +226,12 @@ impl From<RestoreId> for (u32, i64) {
     }
 }
 
+/// An id on which all agree who know `content`. Its text does not begin with `-`, which tools would take for an option.
+pub fn derive_uuid(content: &[u8]) -> Uuid {
+    let digest = <sha2::Sha256 as sha2::Digest>::digest(content);
+    Uuid::from_u128(u128::from_be_bytes(digest.first_chunk().copied().unwrap_or_default()) >> 1)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -185,7 +185,7 @@
 //! - **X2** The buffer of a request grows as its bytes arrive.
 //! - **X3** All requests together have a limit of memory (KIP-72).
 //! - **X4** Decompression has a limit.
-//! - **X5** A client has a few seconds to identify itself.
+//! - **X5** A client has a limited time to identify itself.
 //! - **X6** Before it has authenticated, a client gets only the responses that it needs for that.
 //! - **X8** Without keys to check tokens with, no token is accepted.
 //! - **X9** Each API states the permissions that it needs. An ACL that denies overrides one that allows.

@@ -251,7 +251,7 @@ impl StoredCluster {
     }
 
     /// Returns the revision of the change.
-    async fn submit(&self, txn: GuardedTxn) -> Result<i64, MetadataError> {
+    pub(super) async fn submit(&self, txn: GuardedTxn) -> Result<i64, MetadataError> {
         let what = "the metadata, which a broker or another command has changed meanwhile,".to_owned();
         match self.connector.submit(txn).await? {
             TxnOutcome::Applied { revision } => Ok(revision),

@@ -25,6 +25,7 @@ pub mod inspect;
 pub mod keys;
 mod options;
 mod outage;
+pub mod parts;
 pub mod restore;
 pub mod restored_offsets;
 mod session;

@@ -1,4 +1,4 @@
-//! The records of Kafka's metadata log `__cluster_metadata` (`common/metadata/*.json` in Apache Kafka 4.3), with which a cluster moves to
+//! The records of Kafka's metadata log `__cluster_metadata` (`common/metadata/*.json` in Apache Kafka 3.3 to 4.4), with which a cluster moves to
 //! ketcd and back.
 //!
 //! A record's value is a frame version, the type and the version as varints, then the fields (`MetadataRecordSerde`). Tagged fields that
@@ -60,8 +60,8 @@ macro_rules! records {
                 let record = match key {
                     $($key if version <= $newest => Self::$name(Wire::read(&mut reader, stringify!($name))?),)*
                     24 => return Ok(Self::EndTransaction),
-                    // FenceBroker, UnfenceBroker, BrokerRegistrationChange, NoOp, ZkMigrationState, RegisterController
-                    7 | 8 | 17 | 20 | 21 | 27 => return Ok(Self::Other),
+                    // FenceBroker, UnfenceBroker, BrokerRegistrationChange, NoOp, ZkMigrationState, RegisterController, UnregisterController
+                    7 | 8 | 17 | 20 | 21 | 27 | 29 => return Ok(Self::Other),
                     _ => return Err(unknown),
                 };
                 if reader.remaining() > 0 {
@@ -411,6 +411,20 @@ mod tests {
             MetadataRecord::Other,
         ] {
             assert_eq!(MetadataRecord::decode(&record.encode()), Ok(record));
+        }
+    }
+
+    #[test]
+    fn every_record_of_kafka_4_4_is_known_in_its_newest_version() {
+        for key in (0..=29).filter(|key| ![6, 13, 16].contains(key)) {
+            let version = match key {
+                0 => 4,
+                17 => 3,
+                3 | 5 => 2,
+                _ => 0,
+            };
+            let decoded = MetadataRecord::decode(&[1, key, version]);
+            assert!(!matches!(decoded, Err(MetadataRecordError::Unknown { .. })), "{decoded:?}");
         }
     }
 

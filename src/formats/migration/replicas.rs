@@ -9,7 +9,8 @@ use uuid::Uuid;
 use crate::metadata::backup::Backup;
 use crate::metadata::image::{ClusterImage, ConfigEntity, PartitionImage, ReplicaEntry, TopicImage};
 use crate::metadata::keys::{AssignmentEpochs, BrokerLastValue, Key, TopicNameValue, TopicValue};
-use crate::types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, TopicId};
+use crate::types::words::{count, list};
+use crate::types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, TopicId, TopicPartition};
 
 /// The broker epoch of adopted replicas: older than every registration.
 const EPOCH: BrokerEpoch = BrokerEpoch(1);
@@ -28,7 +29,7 @@ pub struct ReplicaLog {
 pub type ReplicaLogs = BTreeMap<(TopicId, i32), BTreeMap<BrokerId, ReplicaLog>>;
 
 /// Something that differs from the original cluster.
-#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Difference {
     /// A topic, a partition, a configuration.
     pub what: String,
@@ -55,8 +56,9 @@ pub fn adopt(
     incarnations: &BTreeMap<BrokerId, Uuid>,
 ) -> Vec<Difference> {
     let image = backup.image();
-    let mut differences = Vec::new();
     let is_adopted = |broker: &BrokerId| incarnations.contains_key(broker);
+    let absent = brokers_with_replicas(&image).into_iter().filter(|broker| !is_adopted(broker));
+    let mut differences: Vec<Difference> = absent.map(|broker| dropped_replicas(&image, broker)).collect();
     backup.retain(|key| match key {
         Key::BrokerLast(_)
         | Key::BrokerMeta(_)
@@ -82,6 +84,25 @@ pub fn adopt(
     }
     backup.retain(|key| !matches!(key, Key::Config(ConfigEntity::Topic(name)) if left_out.contains(name)));
     differences
+}
+
+pub fn brokers_with_replicas(image: &ClusterImage) -> BTreeSet<BrokerId> {
+    let partitions =
+        image.topics.values().filter(|topic| !topic.deleting).flat_map(|topic| &topic.partitions);
+    partitions.flat_map(|partition| &partition.replicas).copied().collect()
+}
+
+fn dropped_replicas(image: &ClusterImage, broker: BrokerId) -> Difference {
+    let mut dropped = BTreeSet::new();
+    for topic in image.topics.values().filter(|topic| !topic.deleting) {
+        let there =
+            topic.partitions.iter().zip(0..).filter(|(partition, _)| partition.replicas.contains(&broker));
+        dropped.extend(there.map(|(_, index)| TopicPartition::new(topic.name.clone(), index)));
+    }
+    Difference {
+        what: format!("broker {broker}"),
+        why: format!("not taken over, which drops {}: {}", count(dropped.len(), "replica"), list(&dropped)),
+    }
 }
 
 fn adopt_topic(
@@ -144,7 +165,7 @@ fn in_sync(
     let why = if end < committed {
         format!("records {end} to {} were committed and are lost", committed.get() - 1)
     } else {
-        "no replica that was in sync is complete: the most complete copy leads".to_owned()
+        "no replica that was in sync is complete: the most complete copy leads, and may lack acknowledged records".to_owned()
     };
     (members, Some(why))
 }

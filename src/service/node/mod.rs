@@ -6,7 +6,7 @@ mod certificates;
 mod health;
 mod last_error;
 mod metrics;
-mod options;
+pub mod options;
 mod passwords;
 mod resources;
 pub mod security;

@@ -21,8 +21,8 @@ use crate::telemetry::labels::CloseLabel;
 
 /// Time limit for the first bytes of a TLS handshake, and for SASL authentication after it (rule X5).
 pub(super) const IDENTIFIED_WITHIN: Duration = Duration::from_secs(10);
-/// Time limit for the rest of a handshake. After a restart the machines of the clients are busy too. The Java client and librdkafka allow
-/// themselves this long, and one that is disconnected sooner only comes again.
+/// Time limit for the rest of a handshake. After a restart the machines of the clients are busy too. A client that is
+/// disconnected sooner only comes again.
 const HANDSHAKE_WITHIN: Duration = Duration::from_secs(30);
 /// The handshakes that a data thread begins before it serves its other connections again.
 const HANDSHAKES_PER_ROUND: usize = 16;

@@ -67,6 +67,8 @@ pods that are not updated yet keep theirs. */ -}}
 {{- range $key, $value := .Values.config }}
 {{- $_ := set $config $key $value }}
 {{- end }}
+{{- /* Without it, a broker has the id of its volume. */}}
+{{- if eq (get $config "node.id" | toString) "" }}{{ $_ := unset $config "node.id" }}{{ end }}
 {{- $isPlain := contains "http://" (toString (get $config "etcd.endpoints")) }}
 {{- if and .Values.security.tlsSecret $isPlain (not (include "ketcd.isTrue" (get $config "etcd.insecure"))) }}
 {{- fail "security.tlsSecret needs an etcd with TLS: set etcd.type=external, etcd.endpoints (https://...) and etcd.tlsSecret, or allow it: config: {etcd.insecure: true}" }}

@@ -26,7 +26,7 @@ defaults that an earlier chart lacks. It also converts quoted booleans, because 
 {{- include "ketcd.addMissing" (list .Values (include "ketcd.defaultValues" . | fromYaml)) }}
 {{- end }}
 {{- include "ketcd.addMissing" (list .Values (dict "enabled" true)) }}
-{{- range $values := list .Values .Values.backup .Values.monitoring .Values.networkPolicy .Values.tiered | compact }}
+{{- range $values := list .Values .Values.adopt .Values.backup .Values.monitoring .Values.networkPolicy .Values.tiered | compact }}
 {{- range $key, $value := pick $values "enabled" "spreadOverZones" "instanceCredentials" }}
 {{- $_ := set $values $key (include "ketcd.isTrue" $value | empty | not) }}
 {{- end }}

@@ -80,6 +80,28 @@ spec:
       {{- end }}
 {{- end }}
 {{- end }}
+{{- with .Values.extraBootstrapService }}
+{{- if has . (list (include "ketcd.fullname" $) (printf "%s-bootstrap" (include "ketcd.fullname" $))) }}
+{{- fail (printf "extraBootstrapService: the chart has a Service %s already" .) }}
+{{- end }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ . }}
+  {{- include "ketcd.annotations" (list $ dict) }}
+  labels:
+    {{- include "ketcd.labels" $ | nindent 4 }}
+spec:
+  selector:
+    {{- include "ketcd.selector" $ | nindent 4 }}
+  ports:
+    {{- range $.Values.listeners }}
+    - name: {{ .name }}
+      port: {{ .port }}
+      targetPort: {{ .name }}
+    {{- end }}
+{{- end }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -60,16 +60,23 @@ spec:
               {{- include "ketcd.selector" . | nindent 14 }}
         {{- end }}
       {{- include "ketcd.priorityAndUser" .Values | nindent 6 }}
+      {{- if (.Values.adopt).enabled }}
+      {{- if eq (toString .Values.podSecurityContext.fsGroup) "65532" }}
+      {{- fail "adopt.enabled needs Kafka's user and group in podSecurityContext: use the values that `deploy/adopt.sh prepare` prints" }}
+      {{- end }}
+      initContainers:
+        - name: adopt
+          # Kafka's directory and the new one are in one mount, so that files are linked and not copied.
+          args: [adopt, /data, --data, /data/log, --wait, --kafka-config, /etc/ketcd/kafka/server.properties]
+          {{- include "ketcd.brokerContainer" . | nindent 10 }}
+            - name: kafka
+              mountPath: /etc/ketcd/kafka
+              readOnly: true
+      {{- end }}
       containers:
         - name: ketcd
-          image: {{ include "ketcd.image" . }}
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
           args: [broker]
-          # `kubectl describe` shows why a start failed.
-          terminationMessagePolicy: FallbackToLogsOnError
-          env:
-            # A change restarts the brokers one by one; a mistake stops at the first of them.
-            {{- include "ketcd.withExtraEnv" (list $ (include "ketcd.brokerVariables" .)) | nindent 12 }}
+          {{- include "ketcd.brokerContainer" . | nindent 10 }}
           ports:
             {{- range .Values.listeners }}
             - name: {{ .name }}
@@ -98,44 +105,15 @@ spec:
               scheme: HTTPS
               {{- end }}
             timeoutSeconds: 5
-          resources:
-            {{- toYaml .Values.resources | nindent 12 }}
-          securityContext:
-            readOnlyRootFilesystem: true
-            allowPrivilegeEscalation: false
-            capabilities:
-              drop: [ALL]
-          volumeMounts:
-            - name: data
-              mountPath: /data
-            {{- if .Values.etcd.tlsSecret }}
-            - name: etcd-tls
-              mountPath: /etc/ketcd/etcd
-              readOnly: true
-            {{- end }}
-            {{- if .Values.security.tlsSecret }}
-            - name: tls
-              mountPath: /etc/ketcd/tls
-              readOnly: true
-            - name: users
-              mountPath: /etc/ketcd/users
-              readOnly: true
-            {{- end }}
-            {{- if .Values.resourceFiles }}
-            - name: resources
-              mountPath: /etc/ketcd/resources
-              readOnly: true
-            {{- end }}
-            {{- if (.Values.tiered).credentialsSecret }}
-            - name: store
-              mountPath: /etc/ketcd/store
-              readOnly: true
-            {{- end }}
-            {{- with .Values.extraVolumeMounts }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
-      {{- if or .Values.etcd.tlsSecret .Values.security.tlsSecret .Values.resourceFiles (.Values.tiered).credentialsSecret .Values.extraVolumes }}
+      {{- if or .Values.etcd.tlsSecret .Values.security.tlsSecret .Values.resourceFiles (.Values.tiered).credentialsSecret .Values.extraVolumes (.Values.adopt).enabled }}
       volumes:
+        {{- if (.Values.adopt).enabled }}
+        - name: kafka
+          secret:
+            secretName: {{ include "ketcd.fullname" . }}-adopt
+            # A pod whose volume is taken over starts without it.
+            optional: true
+        {{- end }}
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}
         {{- end }}

@@ -6,6 +6,6 @@ pub mod environment;
 pub mod machine;
 pub mod origin;
 pub mod placeholder;
-pub(super) mod properties;
+pub mod properties;
 pub(super) mod template;
 pub(super) mod toml_file;

@@ -33,8 +33,8 @@ const CRC_FROM: usize = 21;
 /// `batchLength` includes at least the rest of the header.
 const BATCH_LENGTH_MIN: i32 = 49;
 
-const ATTRIBUTE_CODEC: i16 = 0x07;
-const ATTRIBUTE_LOG_APPEND_TIME: i16 = 0x08;
+pub(super) const ATTRIBUTE_CODEC: i16 = 0x07;
+pub(super) const ATTRIBUTE_LOG_APPEND_TIME: i16 = 0x08;
 /// The batch belongs to a transaction.
 pub const ATTRIBUTE_TRANSACTIONAL: i16 = 0x10;
 /// The batch is a marker.

@@ -97,9 +97,13 @@ impl BatchBuilder {
     ///
     /// Errors: [`BatchFull`] if the records would exceed 1 GiB; the batch is unchanged.
     pub fn push(&mut self, record: NewRecord<'_>) -> Result<(), BatchFull> {
+        self.push_at(self.header.last_offset_delta + 1, record)
+    }
+
+    /// As [`BatchBuilder::push`], for a record after a gap. Its delta must be above those before.
+    pub(super) fn push_at(&mut self, offset_delta: i32, record: NewRecord<'_>) -> Result<(), BatchFull> {
         let first = self.header.record_count == 0;
         let base_timestamp = if first { record.timestamp } else { self.header.base_timestamp };
-        let offset_delta = self.header.record_count;
 
         let body = &mut self.scratch;
         body.clear();
@@ -126,7 +130,7 @@ impl BatchBuilder {
         header.base_timestamp = base_timestamp;
         header.max_timestamp =
             if first { record.timestamp } else { header.max_timestamp.max(record.timestamp) };
-        header.record_count = offset_delta + 1;
+        header.record_count += 1;
         header.last_offset_delta = offset_delta;
         Ok(())
     }

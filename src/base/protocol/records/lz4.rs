@@ -46,6 +46,20 @@ pub(in crate::protocol) fn decompress(
     bound.read(FrameDecoder::new(frame), output)
 }
 
+/// The frame with a right header checksum. In message format 0, Kafka's checksum also covers the magic number (KIP-57).
+pub(super) fn with_header_checksum(frame: &[u8]) -> Vec<u8> {
+    let has_size = frame.get(MAGIC.len()).is_some_and(|flags| flags & CONTENT_SIZE != 0);
+    let end = MAGIC.len() + if has_size { 10 } else { 2 };
+    let descriptor = frame.get(MAGIC.len()..end).unwrap_or_default();
+    let [_, checksum, ..] = twox_hash::XxHash32::oneshot(0, descriptor).to_le_bytes();
+
+    let mut corrected = frame.to_vec();
+    if let Some(stored) = corrected.get_mut(end) {
+        *stored = checksum;
+    }
+    corrected
+}
+
 /// The block of a complete frame that has the usual header and one compressed block.
 fn only_block(frame: &[u8]) -> Option<&[u8]> {
     let (length, rest) = frame.strip_prefix(&USUAL_HEADER)?.split_first_chunk()?;

@@ -8,6 +8,7 @@ pub mod batch;
 mod batch_builder;
 pub mod compression;
 mod crc_shift;
+pub mod legacy;
 mod lz4;
 pub mod marker;
 pub mod segment_reader;

@@ -60,6 +60,11 @@ pub fn size_of_file(path: &Path) -> Option<u64> {
     path.metadata().ok().filter(std::fs::Metadata::is_file).map(|file| file.len())
 }
 
+/// Whether `path` is `directory` or lies in it, also through symbolic links. Both must exist.
+pub fn is_within(path: &Path, directory: &Path) -> bool {
+    matches!((path.canonicalize(), directory.canonicalize()), (Ok(path), Ok(directory)) if path.starts_with(&directory))
+}
+
 /// Whether the path exists.
 pub fn exists(path: &Path) -> bool {
     path.exists()

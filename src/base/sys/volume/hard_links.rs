@@ -8,6 +8,7 @@ use std::io;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
 
+use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use rustix::io::Errno;
 
 use crate::sys::Volume;
@@ -40,6 +41,11 @@ impl Volume {
         }
     }
 
+    /// Identifies the mount. Hard links do not leave it, even for another mount of the same file system. 0 before Linux 5.8.
+    pub fn mount_id(&self) -> io::Result<u64> {
+        Ok(statx(CWD, self.root(), AtFlags::empty(), StatxFlags::MNT_ID)?.stx_mnt_id)
+    }
+
     /// Whether another directory has the same file. Its owner may append to it.
     pub fn is_hard_linked(&self, path: &str) -> io::Result<bool> {
         may_block("stat");
@@ -57,6 +63,18 @@ impl Volume {
     pub fn copy_start(&self, from: &Path, path: &str, length: u64) -> io::Result<()> {
         may_block("write");
         copy_start(from, &self.root().join(path), length)
+    }
+
+    /// Creates the empty file `path` with the mode of the file `like`.
+    pub fn create_like(&self, like: &Path, path: &str) -> io::Result<()> {
+        may_block("open");
+        new_file(&self.root().join(path), &fs::metadata(like)?).map(drop)
+    }
+
+    /// Gives `path` the exact modification time of the file `from`.
+    pub fn copy_modified(&self, from: &Path, path: &str) -> io::Result<()> {
+        may_block("utimensat");
+        File::open(self.root().join(path))?.set_modified(fs::metadata(from)?.modified()?)
     }
 
     /// Writes all changes of the file system to its disk: one call for many files.

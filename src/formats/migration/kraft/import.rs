@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{BROKER, CLIENT_METRICS, GROUP, KafkaMetadata, KafkaTopic, QuotaParts, TOPIC};
+use crate::config::{KEEP_ALL_RECORDS, KEEP_ALL_RECORDS_BY_DEFAULT};
 use crate::metadata::backup::Backup;
 use crate::metadata::image::{ConfigEntity, PartitionImage, ReplicaEntry};
 use crate::metadata::keys::{
@@ -124,6 +125,13 @@ impl Import<'_> {
                 // Without the value: it may be a secret.
                 Err(why) => self.leave_out(format!("configuration {key} of {described}"), &why),
             }
+        }
+        // The default in the place of a refused retention could delete records.
+        let keep_all = if kind == TOPIC { KEEP_ALL_RECORDS } else { KEEP_ALL_RECORDS_BY_DEFAULT };
+        if keep_all.iter().any(|(key, _)| entries.contains_key(*key) && !accepted.contains_key(*key)) {
+            accepted.extend(keep_all.map(|(key, value)| (key.to_owned(), value.to_owned())));
+            let why = "keeps all records until you set its retention and cleanup policy again".to_owned();
+            self.differences.push(Difference { what: described, why });
         }
         if let Some(entity) = entity
             && !accepted.is_empty()

@@ -2,10 +2,13 @@
 //! use the same segments, through reflinks or hard links ([`crate::sys::volume::hard_links`]).
 //!
 //! The new directory looks like that of a broker that was stopped cleanly, so its first start opens no log. Each log continues in a new
-//! segment.
+//! segment. Segments with the message formats 0 and 1 are converted into new files.
 
+mod convert;
+mod kafka;
 mod source;
 mod target;
 
-pub use source::{SourceDirectory, SourceError, SourceLog};
-pub use target::{Target, is_unfinished};
+pub use kafka::{KafkaMode, only_used_by_kafka};
+pub use source::{Depth, SourceDirectory, SourceError, SourceLog};
+pub use target::{Target, is_unfinished, mark_unfinished};

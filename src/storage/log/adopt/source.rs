@@ -1,22 +1,26 @@
 //! Reads and checks the log directory of a stopped broker. Changes nothing.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Buf as _;
 
+use super::convert::{Conversion, has_legacy_message};
 use crate::log::format::checkpoint::MetaProperties;
 use crate::log::format::clean_shutdown::LogEnd;
 use crate::log::format::file_names::{
     CLEAN_SHUTDOWN, DELETE_DIRECTORY_SUFFIX, KRAFT_DIRECTORY, LEADER_EPOCH_CHECKPOINT, META_PROPERTIES,
-    PARTITION_METADATA, SWAP_SUFFIX, SegmentFile,
+    SWAP_SUFFIX, SegmentFile,
 };
 use crate::log::format::index::{self, TIME_ENTRY_BYTES};
+use crate::log::format::leader_epochs::Epochs;
 use crate::log::format::offset;
 use crate::log::log_dir::offset_checkpoints::{Checkpoint, OffsetCheckpoints};
 use crate::log::log_dir::on_disk::{read_epochs, read_topic_id};
 use crate::log::producers::snapshot;
+use crate::log::segment::end::SegmentEnd;
 use crate::log::segment::scan::{Scan, ScanOptions, map_segment, resume};
 use crate::sys::{DirectoryLock, Volume};
 use crate::types::{LeaderEpoch, Millis, Offset, TopicId, TopicPartition};
@@ -55,11 +59,20 @@ pub enum SourceError {
     },
 }
 
+/// Where old message formats are looked for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Depth {
+    /// At both ends of each segment, and before the first leader epoch: Kafka forgets all epochs when it appends an old message.
+    Quick,
+    EveryBatch,
+}
+
 /// The log directory of a stopped broker. No broker can open it while this exists.
 #[derive(Debug)]
 pub struct SourceDirectory {
     /// Its identity.
     pub meta: MetaProperties,
+    pub uses_zookeeper: bool,
     /// Whether the broker was stopped cleanly.
     pub was_clean: bool,
     /// The logs, sorted by partition.
@@ -76,7 +89,7 @@ pub struct SourceDirectory {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SourceLog {
     pub partition: TopicPartition,
-    /// The topic's id.
+    /// [`TopicId::ZERO`] if the files have none. The caller must then set it.
     pub topic_id: TopicId,
     /// The newest leader epoch; -1 if there is none.
     pub leader_epoch: LeaderEpoch,
@@ -90,9 +103,13 @@ pub struct SourceLog {
     pub(super) torn: Option<(i64, u32)>,
     /// First offset that was never cleaned; only for logs that were cleaned.
     pub(super) cleaned: Option<i64>,
-    /// Names of the files to take over.
+    /// Names of the files to take over as they are.
     pub(super) files: Vec<String>,
+    pub(super) converted: Converted,
 }
+
+/// The segments with old message formats by their base offsets, each with the end of its new file.
+type Converted = BTreeMap<i64, (Conversion, SegmentEnd)>;
 
 impl SourceLog {
     /// The offset after the last record.
@@ -100,7 +117,7 @@ impl SourceLog {
         offset(self.end.log_end)
     }
 
-    /// The names of its segments, and where the valid batches of each end: [`u64::MAX`] for the end of the file.
+    /// The names of its segments that are not converted, and where the valid batches of each end: [`u64::MAX`] for the end of the file.
     pub fn segments(&self) -> impl Iterator<Item = (&str, u64)> {
         let torn = self.torn.map(|(base, position)| (SegmentFile::Log.name(base), u64::from(position)));
         let segments = self.files.iter().filter(|name| SegmentFile::Log.base_offset(name).is_some());
@@ -113,12 +130,22 @@ impl SourceLog {
     pub const fn size_bytes(&self) -> u64 {
         self.end.size_bytes
     }
+
+    /// Size of the new files for segments with old message formats.
+    pub fn converted_bytes(&self) -> u64 {
+        self.converted.values().map(|(_, end)| u64::from(end.position)).sum()
+    }
+
+    /// The bytes that must be written even where files can be linked.
+    pub fn unshared_bytes(&self) -> u64 {
+        self.converted_bytes() + self.torn.map_or(0, |(_, position)| u64::from(position))
+    }
 }
 
 impl SourceDirectory {
-    /// Reads the directory at `path`. Of each log it reads the end of the last segment, and after a crash all records since the last sync.
-    /// Calls `each` after each log.
-    pub fn read(path: &Path, mut each: impl FnMut()) -> Result<Self, SourceError> {
+    /// Reads the directory at `path`. Of each log it reads the ends of the segments, all old message formats, and after a crash all records
+    /// since the last sync. Calls `each` after each log.
+    pub fn read(path: &Path, depth: Depth, mut each: impl FnMut()) -> Result<Self, SourceError> {
         let failed = |source: io::Error| SourceError::Io { path: path.to_owned(), source };
         if !crate::sys::files::read::is_directory(path) {
             return Err(failed(io::ErrorKind::NotADirectory.into()));
@@ -130,11 +157,9 @@ impl SourceDirectory {
         let meta = volume.read(META_PROPERTIES).map_err(failed)?;
         let meta =
             meta.ok_or_else(|| no_directory(format!("there is no {META_PROPERTIES}: not a log directory")))?;
-        let meta = MetaProperties::decode(&meta).map_err(|why| {
-            no_directory(format!(
-                "{META_PROPERTIES}: {why}. Only Apache Kafka 3.7 and later without ZooKeeper is supported"
-            ))
-        })?;
+        let uses_zookeeper = MetaProperties::is_of_zookeeper(&meta);
+        let meta = MetaProperties::decode_any_version(&meta)
+            .map_err(|why| no_directory(format!("{META_PROPERTIES}: {why}")))?;
         let was_clean = volume.read(CLEAN_SHUTDOWN).map_err(failed)?.is_some();
         let checkpoints = OffsetCheckpoints::read_of_kafka(&volume).map_err(failed)?;
         let mut logs = Vec::new();
@@ -149,8 +174,8 @@ impl SourceDirectory {
                 }
                 continue;
             };
-            let log =
-                Reader { volume: &volume, directory: &entry.name, was_clean }.read(partition, &checkpoints);
+            let log = Reader { volume: &volume, directory: &entry.name, was_clean, depth }
+                .read(partition, &checkpoints);
             logs.push(log.map_err(|source| {
                 let path = path.join(&entry.name);
                 match source.kind() {
@@ -163,7 +188,7 @@ impl SourceDirectory {
         logs.sort_unstable_by(|a, b| a.partition.cmp(&b.partition));
         let mut missing = checkpoints.partitions_with(Checkpoint::HighWatermark);
         missing.retain(|partition| logs.binary_search_by(|log| log.partition.cmp(partition)).is_err());
-        Ok(Self { meta, was_clean, logs, others, missing, volume, _lock: lock })
+        Ok(Self { meta, uses_zookeeper, was_clean, logs, others, missing, volume, _lock: lock })
     }
 
     pub fn path(&self) -> &Path {
@@ -181,6 +206,7 @@ struct Reader<'a> {
     volume: &'a Arc<Volume>,
     directory: &'a str,
     was_clean: bool,
+    depth: Depth,
 }
 
 /// The end of a log.
@@ -194,9 +220,7 @@ struct Tail {
 
 impl Reader<'_> {
     fn read(&self, partition: TopicPartition, checkpoints: &OffsetCheckpoints) -> io::Result<SourceLog> {
-        let Some(topic_id) = read_topic_id(self.volume, self.directory) else {
-            return bad(format!("{PARTITION_METADATA} is missing or damaged"));
-        };
+        let topic_id = read_topic_id(self.volume, self.directory).unwrap_or(TopicId::ZERO);
         let entries = self.volume.list(self.directory)?.unwrap_or_default();
         let names: Vec<String> = entries.into_iter().map(|entry| entry.name).collect();
         if names.iter().any(|name| name.ends_with(SWAP_SUFFIX)) {
@@ -209,15 +233,23 @@ impl Reader<'_> {
         bases.sort_unstable();
         let Some(first) = bases.first().copied() else { return bad("there is no segment") };
         let recovery_point = checkpoints.get(Checkpoint::RecoveryPoint, &partition);
-        let Tail { end_offset, epoch, torn, .. } = self.tail(&bases, recovery_point)?;
         let log_start = checkpoints.get(Checkpoint::LogStart, &partition).max(first);
+
+        let mut epochs = read_epochs(self.volume, self.directory)?;
+        let stored = Epochs::new(epochs.clone().unwrap_or_default());
+        let legacy = self.legacy_segments(&bases, &stored, log_start)?;
+        let mut converted = Converted::new();
+        if !legacy.is_empty() {
+            epochs = Some(self.try_conversion(&bases, &legacy, &stored, &mut converted)?.entries().to_vec());
+        }
+
+        let Tail { end_offset, epoch, torn, .. } = self.tail(&bases, recovery_point, &converted)?;
         if end_offset < recovery_point.max(log_start) {
             return bad(format!(
                 "the log ends at offset {end_offset}, but it had records up to {}: files are damaged or incomplete",
                 recovery_point.max(log_start) - 1
             ));
         }
-        let mut epochs = read_epochs(self.volume, self.directory)?;
         epochs.iter_mut().for_each(|epochs| epochs.retain(|(_, start)| *start < end_offset));
         let newest = epochs.as_ref().and_then(|epochs| epochs.last()).map_or(-1, |(epoch, _)| *epoch);
         let (is_decided, first_undecided) = self.first_undecided(end_offset)?;
@@ -231,8 +263,12 @@ impl Reader<'_> {
             high_watermark: high_watermark.clamp(log_start, end_offset),
             active_base: end_offset,
             active_position: 0,
-            size_bytes: self.size(&bases, torn)?,
-            first_largest_timestamp: self.largest_timestamp(first)?,
+            size_bytes: self.size(&bases, torn, &converted)?,
+            first_largest_timestamp: if converted.contains_key(&first) {
+                Millis::MIN
+            } else {
+                self.largest_timestamp(first)?
+            },
             epochs: epochs.clone().unwrap_or_default(),
             first_undecided,
         };
@@ -242,9 +278,11 @@ impl Reader<'_> {
                 *kind != SegmentFile::Snapshot
                     && kind.base_offset(name).is_some_and(|base| base >= end_offset)
             });
-            (is_segment_file && !is_empty_end)
-                || name == PARTITION_METADATA
-                || name == LEADER_EPOCH_CHECKPOINT
+            let is_converted = [SegmentFile::Log, SegmentFile::Index, SegmentFile::TimeIndex]
+                .iter()
+                .any(|kind| kind.base_offset(name).is_some_and(|base| converted.contains_key(&base)));
+            (is_segment_file && !is_empty_end && !is_converted)
+                || (name == LEADER_EPOCH_CHECKPOINT && converted.is_empty())
         };
         Ok(SourceLog {
             cleaned: checkpoints.find(Checkpoint::Cleaner, &partition),
@@ -256,11 +294,62 @@ impl Reader<'_> {
             is_clean: self.was_clean && (!has_records || (epochs.is_some() && is_decided)),
             torn,
             files: names.into_iter().filter(is_kept).collect(),
+            converted,
         })
     }
 
+    /// The base offsets of the segments with old message formats.
+    fn legacy_segments(&self, bases: &[i64], stored: &Epochs, log_start: i64) -> io::Result<Vec<i64>> {
+        let search_until = match (self.depth, stored.entries().first()) {
+            (Depth::Quick, Some((_, start))) if *start <= log_start => 0,
+            (Depth::Quick, Some((_, start))) => *start,
+            _ => i64::MAX,
+        };
+
+        let mut legacy = Vec::new();
+        for base in bases {
+            if has_legacy_message(&self.volume.root().join(self.directory), *base, search_until)? {
+                legacy.push(*base);
+            }
+        }
+        Ok(legacy)
+    }
+
+    /// Converts the `legacy` segments without writing them. Returns the leader epochs of the converted log.
+    fn try_conversion(
+        &self,
+        bases: &[i64],
+        legacy: &[i64],
+        stored: &Epochs,
+        converted: &mut Converted,
+    ) -> io::Result<Epochs> {
+        let mut epochs = Epochs::default();
+        let ends = bases.iter().copied().skip(1).chain([i64::MAX]);
+        for (base, end) in bases.iter().copied().zip(ends) {
+            if Some(&base) > legacy.last() && stored.epoch_of(base).is_some() {
+                epochs.continue_with(&stored.within(base..i64::MAX));
+                break;
+            }
+
+            let conversion = Conversion {
+                offsets: base..end,
+                epoch_before: LeaderEpoch(epochs.latest().unwrap_or(-1)),
+                may_be_torn: !self.was_clean && end == i64::MAX,
+            };
+            let found = conversion.read(self.volume, self.directory, |header, _| {
+                let start = if epochs.latest().is_some() { header.base_offset } else { base };
+                epochs.assign(header.partition_leader_epoch, start);
+                Ok(())
+            })?;
+            if legacy.binary_search(&base).is_ok() {
+                converted.insert(base, (conversion, found.end));
+            }
+        }
+        Ok(epochs)
+    }
+
     /// Finds the end of the log, and verifies all batches after the recovery point.
-    fn tail(&self, bases: &[i64], recovery_point: i64) -> io::Result<Tail> {
+    fn tail(&self, bases: &[i64], recovery_point: i64, converted: &Converted) -> io::Result<Tail> {
         let first = bases.partition_point(|base| *base < recovery_point).saturating_sub(1);
         let mut tail = Tail { end_offset: 0, epoch: LeaderEpoch(-1), torn: None, is_cut: false };
         for (base, at) in bases.iter().copied().zip(0..).skip(first) {
@@ -270,6 +359,10 @@ impl Reader<'_> {
                 return bad(format!(
                     "segment {torn} is damaged at position {position}, and other segments follow it"
                 ));
+            }
+            if let Some((_, end)) = converted.get(&base) {
+                tail = Tail { end_offset: end.offset, torn: None, ..tail };
+                continue;
             }
             let map = map_segment(self.volume, self.directory, base)?;
             let size = map.len();
@@ -317,12 +410,13 @@ impl Reader<'_> {
         Ok((true, producers.iter().filter_map(|(_, state)| state.transaction_start).min()))
     }
 
-    fn size(&self, bases: &[i64], torn: Option<(i64, u32)>) -> io::Result<u64> {
+    fn size(&self, bases: &[i64], torn: Option<(i64, u32)>, converted: &Converted) -> io::Result<u64> {
         let mut total = 0;
         for base in bases {
             let path = SegmentFile::Log.path(self.directory, *base);
-            total += match torn {
-                Some((torn, position)) if torn == *base => u64::from(position),
+            total += match (converted.get(base), torn) {
+                (Some((_, end)), _) => u64::from(end.position),
+                (_, Some((torn, position))) if torn == *base => u64::from(position),
                 _ => self.volume.file_size(&path)?.unwrap_or_default(),
             };
         }

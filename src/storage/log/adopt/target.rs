@@ -8,9 +8,11 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::source::{SourceDirectory, SourceLog};
-use crate::log::format::checkpoint::MetaProperties;
+use crate::log::format::checkpoint::{MetaProperties, encode_epochs, encode_partition_metadata};
 use crate::log::format::clean_shutdown::{LogEnd, LogEnds};
-use crate::log::format::file_names::{META_PROPERTIES, SegmentFile};
+use crate::log::format::file_names::{
+    LEADER_EPOCH_CHECKPOINT, META_PROPERTIES, PARTITION_METADATA, SegmentFile,
+};
 use crate::log::log_dir::identity::{self, RunMarker};
 use crate::log::log_dir::offset_checkpoints::{Checkpoint, OffsetCheckpoints, Offsets};
 use crate::sys::Volume;
@@ -28,6 +30,11 @@ pub fn is_unfinished(path: &Path) -> bool {
         .is_ok_and(|bytes| bytes.as_deref() == Some(UNFINISHED.as_bytes()))
 }
 
+/// Marks a directory as one that an adoption is writing, until its `meta.properties` is replaced or removed.
+pub fn mark_unfinished(volume: &Volume) -> io::Result<()> {
+    volume.write_atomically(META_PROPERTIES, UNFINISHED.as_bytes())
+}
+
 /// A new log directory.
 #[derive(Debug)]
 pub struct Target {
@@ -40,14 +47,17 @@ pub struct Target {
 }
 
 impl Target {
-    /// Creates the directory `path` for the broker `node_id`. It must not exist, or have nothing but its lock.
+    /// Creates the directory `path` for the broker `node_id`. It must not exist, or have nothing but its lock and [`mark_unfinished`].
     pub fn create(path: &Path, node_id: BrokerId, cluster_id: Option<String>) -> io::Result<Self> {
         let volume = Volume::open(path)?;
         let entries = volume.list("")?.unwrap_or_default();
-        if entries.iter().any(|entry| !["lost+found", ".lock"].contains(&entry.name.as_str())) {
+        let is_unused = |name: &str| {
+            ["lost+found", ".lock"].contains(&name) || (name == META_PROPERTIES && is_unfinished(path))
+        };
+        if !entries.iter().all(|entry| is_unused(&entry.name)) {
             return Err(io::ErrorKind::DirectoryNotEmpty.into());
         }
-        volume.write_atomically(META_PROPERTIES, UNFINISHED.as_bytes())?;
+        mark_unfinished(&volume)?;
         Ok(Self { volume, node_id, cluster_id, ends: Vec::new(), offsets: BTreeMap::new() })
     }
 
@@ -56,7 +66,7 @@ impl Target {
         let directory = log.partition.to_string();
         self.volume.create_directory(&directory)?;
         let torn = log.torn.map(|(base, position)| (SegmentFile::Log.name(base), u64::from(position)));
-        let mut copied = 0;
+        let mut copied = log.converted_bytes();
         for name in &log.files {
             let from = source.path().join(&directory).join(name);
             let to = format!("{directory}/{name}");
@@ -71,6 +81,7 @@ impl Target {
                 _ => {}
             }
         }
+        self.write_new_files(source, log, &directory)?;
         // The log continues here. Appending to the last segment would need a copy of it.
         self.volume.create_file(&SegmentFile::Log.path(&directory, log.end.log_end))?;
         let LogEnd { log_start, log_end, high_watermark, .. } = log.end;
@@ -84,9 +95,23 @@ impl Target {
             offsets.extend(offset.map(|offset| (log.partition.clone(), offset)));
         }
         if log.is_clean {
-            self.ends.push(log.end.clone());
+            self.ends.push(LogEnd { topic_id: log.topic_id, ..log.end.clone() });
         }
         Ok(copied)
+    }
+
+    /// Writes the files that the old log lacks, or has in another format. [`Target::finish`] syncs them.
+    fn write_new_files(&self, source: &SourceDirectory, log: &SourceLog, directory: &str) -> io::Result<()> {
+        let write = |name, text: String| {
+            self.volume.write_rebuildable(&format!("{directory}/{name}"), text.as_bytes())
+        };
+        write(PARTITION_METADATA, encode_partition_metadata(log.topic_id))?;
+        if !log.converted.is_empty() {
+            write(LEADER_EPOCH_CHECKPOINT, encode_epochs(&log.end.epochs))?;
+        }
+        log.converted
+            .values()
+            .try_for_each(|(conversion, _)| conversion.write(&source.volume, &self.volume, directory))
     }
 
     /// Writes everything to the disk and makes the directory usable. It proves that the broker lost no data since `incarnation`, which must

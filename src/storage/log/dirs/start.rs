@@ -13,7 +13,7 @@ use crate::log::error::OpenError;
 use crate::log::format::clean_shutdown::{LogEnd, UNKNOWN};
 use crate::log::format::file_names::{
     DELETE_DIRECTORY_SUFFIX, FUTURE_DIRECTORY_SUFFIX, KRAFT_DIRECTORY, MOVED_DIRECTORY_SUFFIX,
-    STRAY_DIRECTORY_SUFFIX, SegmentFile,
+    STRAY_DIRECTORY_SUFFIX, SegmentFile, partition_of_stray,
 };
 use crate::log::log_dir::identity::{self, Identity, Inherited, PossibleLoss};
 use crate::log::log_dir::offset_checkpoints::{Checkpoint, OffsetCheckpoints};
@@ -139,6 +139,12 @@ impl Opened {
             if !entry.is_directory || is_outdated_export(&volume, &entry.name).map_err(failed)? {
                 continue;
             }
+            // As a stray, Kafka's metadata could be deleted.
+            if entry.name == KRAFT_DIRECTORY
+                || partition_of_stray(&entry.name).as_ref().is_some_and(is_kraft_log)
+            {
+                continue;
+            }
             if entry.name.ends_with(DELETE_DIRECTORY_SUFFIX) {
                 log_dir.finish_deletion(entry.name);
             } else if entry.name.ends_with(STRAY_DIRECTORY_SUFFIX) {
@@ -167,7 +173,7 @@ impl Opened {
         let missing = left.map(|(partition, end)| (partition, Some(end)));
         let committed = log_dir.checkpoints.lock().partitions_with(Checkpoint::HighWatermark);
         for (partition, end) in missing.chain(committed.into_iter().map(|partition| (partition, None))) {
-            if !self.found.contains_key(&partition) {
+            if !self.found.contains_key(&partition) && !is_kraft_log(&partition) {
                 let topic_id = end.as_ref().map(|end| end.topic_id);
                 let found = Found { log_dir: Arc::clone(&log_dir), topic_id, end };
                 self.missing.entry(partition).or_insert(found);
@@ -190,6 +196,10 @@ fn set_one_aside(partition: &TopicPartition, first: &Found, second: &Found) -> b
         error!(%partition, directory = %surplus.log_dir.path().display(), %error, "two log directories have a log of this partition: move this one away");
     }
     uses_second
+}
+
+fn is_kraft_log(partition: &TopicPartition) -> bool {
+    partition.to_string() == KRAFT_DIRECTORY
 }
 
 /// Whether the directory is the metadata of `ketcd export-kraft`, which Kafka has not used. The logs are newer from now on, and Kafka would

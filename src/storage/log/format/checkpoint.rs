@@ -123,13 +123,27 @@ impl MetaProperties {
     }
 
     pub fn decode(bytes: &[u8]) -> Result<Self, String> {
-        let text = std::str::from_utf8(bytes).map_err(|_| "not text".to_owned())?;
-        let keys: BTreeMap<&str, &str> = text
-            .lines()
-            .filter(|line| !line.starts_with('#'))
-            .filter_map(|line| line.split_once('='))
-            .map(|(key, value)| (key.trim(), value.trim()))
-            .collect();
+        Self::of_keys(&properties(bytes)?)
+    }
+
+    /// As [`MetaProperties::decode`], also for Kafka with ZooKeeper, and for Kafka before 3.7, whose directories get the nil id.
+    pub fn decode_any_version(bytes: &[u8]) -> Result<Self, String> {
+        let nil = ids::encode_uuid(Uuid::nil());
+        let mut keys = properties(bytes)?;
+        keys.entry("directory.id").or_insert(&nil);
+        if Self::is_of_zookeeper(bytes) {
+            let id = keys.remove("broker.id").ok_or("broker.id is missing")?;
+            keys.extend([("version", "1"), ("node.id", id)]);
+        }
+        Self::of_keys(&keys)
+    }
+
+    /// Whether a broker with ZooKeeper wrote the file.
+    pub fn is_of_zookeeper(bytes: &[u8]) -> bool {
+        properties(bytes).is_ok_and(|keys| keys.get("version") == Some(&"0"))
+    }
+
+    fn of_keys(keys: &BTreeMap<&str, &str>) -> Result<Self, String> {
         let some = |key: &str| keys.get(key).filter(|text| !text.is_empty()).map(|text| (*text).to_owned());
         let get = |key: &str| keys.get(key).copied().ok_or_else(|| format!("{key} is missing"));
         if get("version")? != "1" {
@@ -144,6 +158,12 @@ impl MetaProperties {
             pod: some("ketcd.pod"),
         })
     }
+}
+
+fn properties(bytes: &[u8]) -> Result<BTreeMap<&str, &str>, String> {
+    let text = std::str::from_utf8(bytes).map_err(|_| "not text".to_owned())?;
+    let pairs = text.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once('='));
+    Ok(pairs.map(|(key, value)| (key.trim(), value.trim())).collect())
 }
 
 /// The clean shutdown marker with the epoch of the broker that stopped (`CleanShutdownFileHandler`), -1 if it had none.

@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use crate::config::TopicConfig;
 use crate::log::Log;
-use crate::log::adopt::{SourceDirectory, SourceError, Target};
+use crate::log::adopt::{Depth, SourceDirectory, SourceError, Target};
 use crate::log::testing::*;
 use crate::protocol::records::BatchBuilder;
 use crate::types::{BrokerId, LeaderEpoch};
@@ -49,7 +49,7 @@ fn adopt(old: &Path) -> Fixture {
     let mut new = Fixture::new();
     new.close();
     std::fs::remove_dir_all(new.path()).unwrap();
-    let source = SourceDirectory::read(old, || {}).unwrap();
+    let source = SourceDirectory::read(old, Depth::Quick, || {}).unwrap();
     let mut target = Target::create(&new.path(), BrokerId(1), Some("cluster".to_owned())).unwrap();
     for log in &source.logs {
         target.add(&source, log).unwrap();
@@ -157,7 +157,7 @@ fn incomplete_copy_is_refused() {
     let mut segments: Vec<PathBuf> = contents(&old.path()).into_keys().collect();
     segments.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
     std::fs::remove_file(segments.last().unwrap()).unwrap();
-    let refused = SourceDirectory::read(&old.path(), || {}).unwrap_err();
+    let refused = SourceDirectory::read(&old.path(), Depth::Quick, || {}).unwrap_err();
     assert!(matches!(&refused, SourceError::BadLog { why, .. } if why.contains("incomplete")), "{refused}");
 }
 
@@ -165,6 +165,6 @@ fn incomplete_copy_is_refused() {
 fn lost_committed_records_are_visible() {
     let old = old(false);
     std::fs::write(old.path().join("replication-offset-checkpoint"), "0\n1\nt 0 70\n").unwrap();
-    let source = SourceDirectory::read(&old.path(), || {}).unwrap();
+    let source = SourceDirectory::read(&old.path(), Depth::Quick, || {}).unwrap();
     assert_eq!((source.logs[0].end_offset(), source.logs[0].high_watermark), (at(50), at(70)));
 }

@@ -3,14 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use super::source::{has_metadata_of_kafka, logs_in, newest_backup, newest_of, read_directories};
+use super::source::{
+    check_topic_ids, has_metadata_of_kafka, logs_in, newest_backup, newest_of, read_directories,
+};
 use crate::cli::prelude::*;
 use crate::cli::run::dev_store;
-use crate::log::adopt::SourceDirectory;
+use crate::log::adopt::{Depth, SourceDirectory, only_used_by_kafka};
 use crate::log::format::file_names::KRAFT_DIRECTORY;
 use crate::log::invalidate_segment_lists;
 use crate::metadata::backup::Backup;
 use crate::migration::kraft::export::{Directories, Release, export};
+use crate::migration::replicas::brokers_with_replicas;
 use crate::sys::Volume;
 use crate::sys::files::owner::continue_as_owner_of;
 use crate::sys::files::read;
@@ -43,7 +46,8 @@ pub struct ExportArgs {
 
 /// Runs the command.
 pub async fn run(args: ExportArgs) -> Outcome {
-    let directories = read_directories(&args.directories)?;
+    let directories = read_directories(&args.directories, Depth::Quick)?;
+    check_topic_ids(&directories)?;
     for directory in &directories {
         check(directory)?;
     }
@@ -57,7 +61,8 @@ pub async fn run(args: ExportArgs) -> Outcome {
             .help("ketcd keeps it in the first of log.dirs: name that directory too"));
     };
     check_untiered(&metadata)?;
-    let brokers = brokers_of(&metadata);
+    let brokers: BTreeSet<i32> =
+        brokers_with_replicas(&metadata.image()).into_iter().map(BrokerId::get).collect();
     check_brokers(&brokers, &directories, is_part)?;
     // The snapshots of all machines must be equal: Kafka tells them apart by their names only.
     let mut places = Directories::new();
@@ -138,14 +143,6 @@ fn check_untiered(metadata: &Backup) -> Outcome {
     .help("start the brokers, and disable tiering first: \"The way back\" in docs/tiered-storage.md"))
 }
 
-/// The brokers that have replicas.
-fn brokers_of(metadata: &Backup) -> BTreeSet<i32> {
-    let image = metadata.image();
-    let partitions =
-        image.topics.values().filter(|topic| !topic.deleting).flat_map(|topic| &topic.partitions);
-    partitions.flat_map(|partition| &partition.replicas).map(|id| id.get()).collect()
-}
-
 /// Without the other brokers' directories, each broker would begin a cluster of its own.
 fn check_brokers(brokers: &BTreeSet<i32>, directories: &[SourceDirectory], is_part: bool) -> Outcome {
     let is_named = |id: &&i32| directories.iter().any(|directory| directory.meta.node_id == **id);
@@ -160,7 +157,10 @@ fn check_brokers(brokers: &BTreeSet<i32>, directories: &[SourceDirectory], is_pa
 
 fn check(directory: &SourceDirectory) -> Outcome {
     let refused = |why: &str| Error::failure(why).at(directory.path().display());
-    if has_metadata_of_kafka(directory.path()).map_err(|error| refused(&format!("cannot read: {error}")))? {
+    if only_used_by_kafka(directory.path()).is_some()
+        || has_metadata_of_kafka(directory.path())
+            .map_err(|error| refused(&format!("cannot read: {error}")))?
+    {
         return Err(refused("this directory has Kafka's metadata already"));
     }
     if !directory.was_clean {

@@ -2,25 +2,29 @@
 //!
 //! The old directories stay unchanged: the new ones link to their segments. Everything is checked before the first file is written.
 //!
-//! Read first: [`source`] (what is there), then [`plan`] (what is imported), then [`run`].
+//! Read first: [`source`] (what is there), then [`plan`] (what is imported), then [`new_directory`].
 
 pub mod export;
+mod in_etcd;
+mod new_directory;
+mod old_directories;
 mod part;
 mod plan;
+mod settings;
 mod source;
+mod summary;
+mod zookeeper;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use self::plan::{Plan, empty, take_new_directory};
-use self::source::SourceCluster;
+use self::new_directory::NewDirectory;
+use self::plan::Plan;
+use self::settings::SettingsArgs;
+use self::source::{SourceCluster, SourceKind};
+use self::summary::Summary;
+use self::zookeeper::ZooKeeperArgs;
 use super::prelude::*;
-use crate::embedded_etcd::{self, EmbeddedEtcd, EmbeddedOptions};
-use crate::log::adopt::Target;
-use crate::metadata::backup::Backup;
-use crate::metadata::copy::{self, Purpose};
-use crate::metadata::inspect::StoredCluster;
-use crate::metadata::keys::Keys;
-use crate::metadata::{ConnectionOptions, MetadataError};
+use crate::log::adopt::Depth;
 use crate::sys::files::read;
 use crate::types::words::bytes;
 
@@ -29,27 +33,36 @@ use crate::types::words::bytes;
 #[command(after_help = "\
 Examples:
   ketcd adopt /var/lib/kafka/data --data ./ketcd-data        # only prints what would happen
-  ketcd adopt /var/lib/kafka/data --data ./ketcd-data --yes
+  ketcd adopt /var/lib/kafka/data --data ./ketcd-data --zookeeper zk-1:2181,zk-2:2181/kafka --yes
   ketcd adopt kafka-1 kafka-2 kafka-3 --data ./ketcd-cluster --yes
-  # One of several machines:
-  ketcd adopt /var/lib/kafka/data --data /var/lib/ketcd --part --yes
+  # One of several machines, with a check of the settings:
+  ketcd adopt /srv/kafka --data /srv/ketcd --part --kafka-config server.properties -c ketcd.toml
 
 Stop all brokers first. Name the directories in log.dirs and metadata.log.dir of every broker that you want to take over. \
 With --part, run this on each machine, and then once with the files ketcd-part that it has written. \
 To serve the data with an etcd of your own: ketcd meta copy --data NEW --etcd http://HOST:2379 --cluster NAME")]
 pub struct AdoptArgs {
     /// Data directories of the stopped brokers; or the files that --part has written
-    #[arg(value_name = "DIR|FILE", required = true)]
+    #[arg(value_name = "DIR|FILE", required_unless_present_any = ["join", "remove_old"])]
     directories: Vec<PathBuf>,
     /// The new data directory, which must be empty or not exist; for several brokers it gets a directory node-ID for each
-    #[arg(long, value_name = "NEW")]
-    data: PathBuf,
-    /// Write the new directory; without this option, only the plan is printed
+    #[arg(long, value_name = "NEW", required_unless_present = "join")]
+    data: Option<PathBuf>,
+    /// Do it; without this option, only the plan is printed
     #[arg(long)]
     yes: bool,
     /// Take over one broker of a cluster on several machines, and write a file that describes it: ketcd-part
     #[arg(long)]
     part: bool,
+    /// As --part, but describe the broker in the etcd of ketcd's settings, and wait for --join --yes; DIR may be the directory above
+    #[arg(long, requires = "kafka_config", conflicts_with_all = ["yes", "cluster"])]
+    wait: bool,
+    /// Join the parts that wait in the etcd of ketcd's settings
+    #[arg(long, conflicts_with_all = ["directories", "data", "part", "wait", "cluster", "kafka_config"])]
+    join: bool,
+    /// Free the space: delete the old logs that the log directory NEW has taken over
+    #[arg(long, conflicts_with_all = ["directories", "part", "wait", "join"])]
+    remove_old: bool,
     /// Also read and check every record; otherwise brokers check them when they are read, and in the background
     #[arg(long)]
     verify: bool,
@@ -57,87 +70,71 @@ pub struct AdoptArgs {
     #[arg(long, value_name = "NAME", default_value = "dev")]
     cluster: String,
     #[command(flatten)]
+    zookeeper: ZooKeeperArgs,
+    #[command(flatten)]
+    settings: SettingsArgs,
+    #[command(flatten)]
     output: OutputArgs,
+}
+
+impl AdoptArgs {
+    /// Reads and checks the old cluster, and prints the plan.
+    async fn plan(&self, directories: &[PathBuf], data: &Path) -> Outcome<Plan> {
+        let zookeeper = self.zookeeper.read(directories, self.settings.kafka_config.as_deref()).await?;
+        let depth = if self.verify { Depth::EveryBatch } else { Depth::Quick };
+        let mut original = SourceCluster::read(directories, depth, zookeeper)?;
+        if original.system != SourceKind::Ketcd {
+            original.differences.extend(self.settings.check(&original.metadata)?);
+        }
+        if self.verify {
+            original.verify()?;
+        }
+
+        let plan = Plan::new(original, data, self.part || self.wait)?;
+        Summary::of(&plan).print(data, self.output)?;
+        Ok(plan)
+    }
+
+    /// Without `--yes`, this says that the command ends here.
+    fn is_confirmed(&self) -> bool {
+        message!("");
+        if !self.yes {
+            message!("Nothing was written. Add --yes to do this.");
+        }
+        self.yes
+    }
 }
 
 /// Runs the command.
 pub async fn run(args: AdoptArgs) -> Outcome {
-    if args.directories.iter().all(|path| read::is_file(path)) {
-        return part::join(&args).await;
+    match &args.data {
+        None => in_etcd::join(&args).await,
+        Some(data) if args.remove_old => old_directories::remove(data, args.yes),
+        Some(data) if args.wait => in_etcd::wait(&args, data).await,
+        Some(data) if args.directories.iter().all(|path| read::is_file(path)) => {
+            part::join_files(&args, data).await
+        }
+        Some(data) => adopt(&args, data).await,
     }
-    let original = SourceCluster::read(&args.directories)?;
-    if args.verify {
-        original.verify()?;
-    }
-    let plan = Plan::new(original, &args.data, args.part)?;
-    plan.print(args.output)?;
-    if !args.yes {
-        message!("");
-        message!("Nothing was written. Add --yes to do this.");
+}
+
+async fn adopt(args: &AdoptArgs, data: &Path) -> Outcome {
+    let plan = args.plan(&args.directories, data).await?;
+    if !args.is_confirmed() {
         return Ok(());
     }
-    let _lock = take_new_directory(&args.directories, &args.data)?;
-    match write(&plan, &args).await {
-        Ok(copied) => {
-            let copied = if copied > 0 { format!("; {} were copied", bytes(copied)) } else { String::new() };
-            let next = if args.part {
-                part::next_step(&args.data)
-            } else {
-                format!("Start it: {}", plan.start_command())
-            };
-            message!("");
-            message!("Done{copied}. The old directories are unchanged. {next}");
-            Ok(())
-        }
-        Err(error) => Err(match empty(&args.data, &[]) {
-            Ok(()) => error.help("everything that was written is removed again"),
-            Err(left) => error.help(format!("remove {} yourself: {left}", args.data.display())),
-        }),
-    }
-}
 
-/// Writes the new directories. Returns how many bytes were copied.
-async fn write(plan: &Plan, args: &AdoptArgs) -> Outcome<u64> {
-    let total = plan.logs().count();
-    let mut progress = Progress::start();
-    let mut done = 0;
-    let mut copied = 0;
-    let mut targets = Vec::new();
-    for broker in plan.brokers() {
-        let path = plan.directory_of(broker);
-        let failed = |error: std::io::Error| Error::cannot_write(&path, &error);
-        let mut target =
-            Target::create(&path, broker, Some(plan.original.cluster_id.clone())).map_err(failed)?;
-        for (source, log) in plan.logs().filter(|(source, _)| source.meta.node_id == broker.get()) {
-            copied += target.add(source, log).map_err(failed)?;
-            done += 1;
-            progress.show(|| format!("{done} of {total} logs taken over"));
-        }
-        targets.push((broker, path, target));
-    }
+    let mut new = NewDirectory::take(&args.directories, data)?;
+    let copied = new.add_logs(&plan).await?;
     if args.part {
-        part::write(plan, &args.data)?;
+        part::write_file(&plan, data)?;
     } else {
-        store(&plan.metadata, args).await?;
+        new.add_store(&plan.metadata, &args.cluster).await?;
     }
-    for (broker, path, target) in targets {
-        target.finish(plan.incarnation(broker)).map_err(|error| Error::cannot_write(&path, &error))?;
-    }
-    Ok(copied)
-}
+    new.finish()?;
 
-/// Writes the metadata into a new embedded store.
-async fn store(metadata: &Backup, args: &AdoptArgs) -> Outcome {
-    let path = args.data.join(embedded_etcd::FILE_NAME);
-    let failed = |error: anyhow::Error| Error::failure(format!("{error:#}")).at(path.display());
-    let options = EmbeddedOptions { path: Some(path.clone()), ..EmbeddedOptions::default() };
-    let store = EmbeddedEtcd::start(options).await.map_err(|error| failed(error.into()))?;
-    let connection = ConnectionOptions::new(vec![store.endpoint()]);
-    let written: Result<_, MetadataError> = async {
-        let stored = StoredCluster::new(connection, Keys::of_cluster(&args.cluster))?;
-        copy::write(&stored, metadata, Purpose::Move).await
-    }
-    .await;
-    store.shutdown().await;
-    written.map(drop).map_err(|error| failed(error.into()))
+    let copied = if copied > 0 { format!("; {} were copied", bytes(copied)) } else { String::new() };
+    let next = if args.part { part::next_step(data) } else { format!("Start it: {}", plan.start_command()) };
+    message!("Done{copied}. The old directories are unchanged. {next}");
+    Ok(())
 }

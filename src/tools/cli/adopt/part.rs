@@ -1,20 +1,21 @@
-//! The adoption of a cluster whose brokers are on several machines: each machine takes over its own logs and describes them in a file. With
-//! the files of all brokers, the replicas of each partition are compared as if all directories were here.
+//! The adoption of a cluster whose brokers are on several machines: each machine takes over its own logs and describes them in a part. With
+//! the parts of all brokers, the replicas of each partition are compared as if all directories were here.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use serde::Deserialize;
 use uuid::Uuid;
 
-use super::plan::{Plan, found_logs, replica_logs, take_new_directory};
+use super::AdoptArgs;
+use super::new_directory::NewDirectory;
+use super::plan::{Plan, found_logs, replica_logs};
 use super::source::SourceKind;
-use super::{AdoptArgs, store};
+use super::summary::{BrokerSummary, Summary};
 use crate::cli::prelude::*;
 use crate::metadata::backup::Backup;
-use crate::migration::replicas::{self, ReplicaLog};
+use crate::migration::replicas::{self, Difference, ReplicaLog, brokers_with_replicas};
 use crate::sys::files::{read, small_file};
-use crate::types::words::list;
 use crate::types::{BrokerId, TopicId, checksum};
 
 /// Name of the file in the new directory of a broker.
@@ -23,46 +24,117 @@ const TITLE: &str = "ketcd-part 1";
 
 /// One broker of a cluster that is taken over.
 #[derive(Debug, Serialize, Deserialize)]
-struct AdoptedBroker {
-    cluster_id: String,
+pub struct Part {
+    pub cluster_id: String,
     system: SourceKind,
-    broker: BrokerId,
+    pub broker: BrokerId,
     /// The last registration that the new directory proves.
-    incarnation: Uuid,
-    logs: Vec<(BrokerId, TopicId, i32, ReplicaLog)>,
+    pub incarnation: Uuid,
+    pub logs: Vec<(BrokerId, TopicId, i32, ReplicaLog)>,
     /// How new `metadata` is.
     age: (i32, i64),
     /// The metadata of the whole cluster, as this broker knows it.
     metadata: Backup,
+    /// Earlier versions wrote neither this nor the differences.
+    summary: Option<BrokerSummary>,
+    #[serde(default)]
+    differences: Vec<Difference>,
 }
 
-/// Writes the description of the broker that `plan` takes over.
-pub fn write(plan: &Plan, data: &Path) -> Outcome {
-    let not_one_broker =
-        || Error::invalid("--part takes over one broker").help("name the directories of one broker only");
-    let mut brokers = plan.brokers();
-    let broker = brokers.next().ok_or_else(not_one_broker)?;
-    if brokers.next().is_some() {
-        return Err(not_one_broker());
+impl Part {
+    pub fn of(plan: &Plan) -> Self {
+        let original = &plan.original;
+        let broker = plan.brokers().next().expect("the plan of a part has one broker");
+        Self {
+            cluster_id: original.cluster_id.clone(),
+            system: original.system,
+            broker,
+            incarnation: plan.incarnation(broker),
+            logs: found_logs(original).collect(),
+            age: original.age,
+            metadata: original.metadata.clone(),
+            summary: Some(BrokerSummary::of(plan, broker)),
+            differences: plan.differences.clone(),
+        }
     }
 
-    let original = &plan.original;
-    let part = AdoptedBroker {
-        cluster_id: original.cluster_id.clone(),
-        system: original.system,
-        broker,
-        incarnation: plan.incarnation(broker),
-        logs: found_logs(original).collect(),
-        age: original.age,
-        metadata: original.metadata.clone(),
-    };
+    pub fn encode(&self) -> Outcome<Vec<u8>> {
+        Ok(checksum::add(TITLE, serde_json::to_vec(self)?))
+    }
+
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        serde_json::from_slice(checksum::strip(TITLE, bytes)?).ok()
+    }
+
+    fn check_fits(&self, newest: &Self) -> Outcome {
+        if self.cluster_id != newest.cluster_id {
+            let why = format!(
+                "the parts belong to different clusters: {} and {}",
+                newest.cluster_id, self.cluster_id
+            );
+            return Err(Error::failure(why));
+        }
+        if self.system == SourceKind::ZooKeeper && self.age != newest.age {
+            return Err(Error::failure(format!(
+                "Kafka has run since the part of broker {} was made",
+                self.broker
+            ))
+            .help("remove its new directory, and take that broker over again"));
+        }
+        Ok(())
+    }
+}
+
+/// The cluster that parts make up.
+pub struct Joined {
+    pub metadata: Backup,
+    pub summary: Summary,
+    /// The brokers that have replicas, but no part.
+    pub absent: BTreeSet<BrokerId>,
+}
+
+impl Joined {
+    /// Compares the replicas.
+    pub fn of(parts: &[Part]) -> Outcome<Self> {
+        let newest =
+            parts.iter().max_by_key(|part| part.age).ok_or_else(|| Error::failure("there is no part yet"))?;
+        let mut brokers = BTreeMap::new();
+        for part in parts {
+            part.check_fits(newest)?;
+            if brokers.insert(part.broker, part.incarnation).is_some() {
+                return Err(Error::failure(format!(
+                    "two of the parts describe the same broker: {}",
+                    part.broker
+                )));
+            }
+        }
+
+        let mut metadata = newest.metadata.clone();
+        let before = metadata.image();
+        let found = parts.iter().flat_map(|part| part.logs.iter().copied());
+        let logs = replica_logs(newest.system, found, &before, &brokers);
+        let mut differences = replicas::adopt(&mut metadata, &logs, &brokers);
+        let mut seen = BTreeSet::new();
+        let of_parts = parts.iter().flat_map(|part| &part.differences);
+        differences.extend(of_parts.filter(|one| seen.insert((&one.what, &one.why))).cloned());
+
+        let summaries = parts.iter().filter_map(|part| part.summary.clone()).collect();
+        let summary =
+            Summary::new(&newest.cluster_id, newest.system, &metadata.image(), summaries, differences);
+        let mut absent = brokers_with_replicas(&before);
+        absent.retain(|broker| !brokers.contains_key(broker));
+        Ok(Self { metadata, summary, absent })
+    }
+}
+
+pub fn write_file(plan: &Plan, data: &Path) -> Outcome {
     let path = data.join(FILE_NAME);
     // It contains the SCRAM credentials of users.
-    small_file::replace_secret(&path, &checksum::add(TITLE, serde_json::to_vec(&part)?))
+    small_file::replace_secret(&path, &Part::of(plan).encode()?)
         .map_err(|error| Error::cannot_write(&path, &error))
 }
 
-/// What to do after [`write()`].
+/// What to do after [`write_file`].
 pub fn next_step(data: &Path) -> String {
     format!(
         "When all brokers are taken over, collect their files on one machine: {}. Then: ketcd adopt FILE... --data NEW --yes",
@@ -70,44 +142,21 @@ pub fn next_step(data: &Path) -> String {
     )
 }
 
-/// Compares the replicas in the files of all brokers, and writes the metadata of the cluster.
-pub async fn join(args: &AdoptArgs) -> Outcome {
-    let parts: Vec<AdoptedBroker> =
-        args.directories.iter().map(|path| read_part(path)).collect::<Outcome<_>>()?;
-    let Some(newest) = parts.iter().max_by_key(|part| part.age) else { return Ok(()) };
-    if let Some(other) = parts.iter().find(|part| part.cluster_id != newest.cluster_id) {
-        let what =
-            format!("the files belong to different clusters: {} and {}", newest.cluster_id, other.cluster_id);
-        return Err(Error::failure(what));
-    }
-    let brokers: BTreeMap<BrokerId, Uuid> =
-        parts.iter().map(|part| (part.broker, part.incarnation)).collect();
-    if brokers.len() < parts.len() {
-        return Err(Error::failure("two of the files describe the same broker"));
-    }
-    let mut metadata = newest.metadata.clone();
-    let found = parts.iter().flat_map(|part| part.logs.iter().copied());
-    let logs = replica_logs(newest.system, found, &metadata.image(), &brokers);
-    let differences = replicas::adopt(&mut metadata, &logs, &brokers);
-    let image = metadata.image();
-    let partitions = image.topics.values().map(|topic| topic.partitions.len()).sum();
-    message!(
-        "cluster {}: {} with {} on brokers {}",
-        newest.cluster_id,
-        count(image.topics.len(), "topic"),
-        count(partitions, "partition"),
-        list(brokers.keys().collect::<Vec<_>>()),
-    );
-    differences.iter().for_each(|one| message!("  {}: {}", one.what, one.why));
-    if !args.yes {
-        message!("");
-        message!("Nothing was written. Add --yes to do this.");
+/// Writes the metadata of the cluster into an embedded store.
+pub async fn join_files(args: &AdoptArgs, data: &Path) -> Outcome {
+    let parts: Vec<Part> = args.directories.iter().map(|path| read_file(path)).collect::<Outcome<_>>()?;
+    let joined = Joined::of(&parts)?;
+    args.settings.check(&joined.metadata)?;
+    joined.summary.print(data, args.output)?;
+    if !args.is_confirmed() {
         return Ok(());
     }
-    let _lock = take_new_directory(&args.directories, &args.data)?;
-    store(&metadata, args).await?;
-    let data = args.data.display();
-    message!("");
+
+    let new = NewDirectory::take(&args.directories, data)?;
+    new.add_store(&joined.metadata, &args.cluster).await?;
+    new.finish()?;
+
+    let data = data.display();
     message!(
         "Done. Copy the metadata to your etcd: ketcd meta copy --data {data} --etcd ADDRESS --cluster NAME"
     );
@@ -115,11 +164,10 @@ pub async fn join(args: &AdoptArgs) -> Outcome {
     Ok(())
 }
 
-fn read_part(path: &Path) -> Outcome<AdoptedBroker> {
+fn read_file(path: &Path) -> Outcome<Part> {
     let bytes = read::small(path, u64::MAX).map_err(|error| Error::cannot_read(path, &error))?;
-    let json = checksum::strip(TITLE, &bytes).ok_or_else(|| {
+    Part::decode(&bytes).ok_or_else(|| {
         Error::failure("this is neither a directory nor a file that `ketcd adopt --part` has written")
             .at(path.display())
-    })?;
-    Ok(serde_json::from_slice(json)?)
+    })
 }

@@ -1,99 +1,66 @@
 //! What is imported into the new directories, and what is not.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use uuid::Uuid;
 
+use super::new_directory::check_unused;
 use super::source::{SourceCluster, SourceKind, logs_in};
-use crate::cli::log::lock_to_change;
 use crate::cli::prelude::*;
 use crate::log::adopt::{SourceDirectory, SourceLog, is_unfinished};
 use crate::metadata::backup::Backup;
-use crate::metadata::image::{ClusterImage, ConfigEntity};
+use crate::metadata::image::ClusterImage;
 use crate::migration::replicas::{self, Difference, ReplicaLog, ReplicaLogs};
-use crate::sys::files::owner::{create_for_owner_of, owner_of, owner_of_new_files};
+use crate::sys::Volume;
+use crate::sys::files::owner::{owner_of, owner_of_new_files};
 use crate::sys::files::read;
-use crate::sys::{DirectoryLock, Volume};
 use crate::types::words::bytes;
-use crate::types::{BrokerId, LeaderEpoch, Offset, TopicId, random};
+use crate::types::{BrokerId, LeaderEpoch, Offset, TopicId, ids};
 
 /// The plan of an adoption.
 pub struct Plan {
     pub original: SourceCluster,
     data: PathBuf,
     pub metadata: Backup,
-    image: ClusterImage,
+    pub image: ClusterImage,
     incarnations: BTreeMap<BrokerId, Uuid>,
-    differences: Vec<Difference>,
-    /// Whether the new directory is on the file system of the old ones.
-    is_shared: bool,
-}
-
-/// The plan as `-o json` prints it.
-#[derive(Debug, Serialize)]
-struct Summary {
-    cluster_id: String,
-    from: &'static str,
-    brokers: Vec<Broker>,
-    topics: usize,
-    partitions: usize,
-    size_bytes: u64,
-    configurations: usize,
-    users: usize,
-    access_rules: usize,
-    quotas: usize,
-    differences: Vec<Difference>,
-}
-
-#[derive(Debug, Serialize)]
-struct Broker {
-    id: i32,
-    directories: Vec<String>,
-    was_stopped_cleanly: bool,
-    logs: usize,
+    pub differences: Vec<Difference>,
 }
 
 impl Plan {
     /// Decides what is imported. Fails if the new directory cannot take it. With `is_part`, other brokers are taken over on their machines:
     /// the metadata stays as it is.
     pub fn new(original: SourceCluster, data: &Path, is_part: bool) -> Outcome<Self> {
-        check_empty(data)?;
-        let mut incarnations = BTreeMap::new();
-        for directory in &original.directories {
-            if original.system == SourceKind::Ketcd || !directory.logs.is_empty() {
-                incarnations.entry(BrokerId(directory.meta.node_id)).or_insert_with(random::uuid);
-            }
+        check_unused(data)?;
+        if is_part && original.brokers.len() != 1 {
+            return Err(Error::invalid("--part takes over one broker")
+                .help("name the directories of one broker only"));
         }
         let before = original.metadata.image();
         check_missing(&original, &before)?;
+
+        let incarnations = incarnations(&original)?;
         let mut metadata = original.metadata.clone();
         let mut differences = original.differences.clone();
         if !is_part {
             let logs = replica_logs(original.system, found_logs(&original), &before, &incarnations);
             differences.extend(replicas::adopt(&mut metadata, &logs, &incarnations));
         }
-        let image = metadata.image();
-        if original.system == SourceKind::Kafka {
-            differences.push(Difference {
-                what: "defaults in server.properties, such as log.retention.*".to_owned(),
-                why: "not in the directories: give them to ketcd too, with `ketcd broker --config server.properties` or `ketcd dev --set`; by default it deletes records after 7 days".to_owned(),
-            });
-        }
-        for directory in &original.directories {
-            let unknown = directory.logs.iter().filter(|log| !before.topics.contains_key(&log.topic_id));
-            let unknown = unknown.map(|log| log.partition.to_string());
-            differences.extend(unknown.chain(directory.others.iter().cloned()).map(|name| Difference {
-                what: format!("directory {name}"),
-                why: "left out: the cluster's metadata has no such partition".to_owned(),
-            }));
-        }
-        let is_shared = original.directories.iter().all(|directory| on_same_device(directory.path(), data));
-        if is_shared {
-            differences.extend(original.directories.first().and_then(|old| owners(old.path(), data)));
-        }
-        let plan =
-            Self { data: data.to_owned(), metadata, image, incarnations, differences, is_shared, original };
+        differences.extend(original.directories.iter().flat_map(|directory| left_out(directory, &before)));
+        differences.extend(conversions(&original));
+        differences.extend(original.directories.iter().filter_map(|old| placement(old.path(), data)));
+        let shared = original.directories.iter().find(|old| have_same(Volume::device_id, old.path(), data));
+        differences.extend(shared.and_then(|old| owners(old.path(), data)));
+
+        let plan = Self {
+            data: data.to_owned(),
+            image: metadata.image(),
+            metadata,
+            incarnations,
+            differences,
+            original,
+        };
         plan.check_space()?;
         Ok(plan)
     }
@@ -117,6 +84,10 @@ impl Plan {
         logs_in(&self.original.directories).filter(|(_, log)| self.image.topics.contains_key(&log.topic_id))
     }
 
+    pub fn logs_of(&self, broker: BrokerId) -> impl Iterator<Item = (&SourceDirectory, &SourceLog)> {
+        self.logs().filter(move |(directory, _)| directory.meta.node_id == broker.get())
+    }
+
     /// The command that serves the new directory.
     pub fn start_command(&self) -> String {
         let data = self.data.display();
@@ -133,20 +104,34 @@ impl Plan {
         }
     }
 
-    fn size_bytes(&self) -> u64 {
-        self.logs().map(|(_, log)| log.size_bytes()).sum()
+    /// The bytes that hard links cannot share. With reflinks, fewer may be copied.
+    pub fn copy_bytes(&self, broker: BrokerId) -> u64 {
+        let of_directory = |old: &SourceDirectory| {
+            let can_link = have_same(Volume::device_id, old.path(), &self.data)
+                && have_same(Volume::mount_id, old.path(), &self.data)
+                && new_owner(old.path(), &self.data).is_none();
+            self.bytes_to_write(old, can_link)
+        };
+        self.original.directories_of(broker).map(of_directory).sum()
     }
 
-    /// If the files must be copied, they must fit.
+    fn bytes_to_write(&self, old: &SourceDirectory, is_shared: bool) -> u64 {
+        let logs = old.logs.iter().filter(|log| self.image.topics.contains_key(&log.topic_id));
+        logs.map(if is_shared { SourceLog::unshared_bytes } else { SourceLog::size_bytes }).sum()
+    }
+
+    /// What is certainly copied must fit. The files of an interrupted attempt are removed first, so their space is not known.
     fn check_space(&self) -> Outcome {
-        if self.is_shared {
+        if is_unfinished(&self.data) {
             return Ok(());
         }
 
         let Some(parent) = existing(&self.data) else { return Ok(()) };
         let space = Volume::open(parent).and_then(|volume| volume.space());
         let space = space.map_err(|error| Error::failure(error.to_string()).at(parent.display()))?;
-        let need = self.size_bytes();
+        let of_directory =
+            |old| self.bytes_to_write(old, have_same(Volume::device_id, old.path(), &self.data));
+        let need: u64 = self.original.directories.iter().map(of_directory).sum();
         if space.usable_bytes < need {
             return Err(Error::failure(format!(
                 "{} must be copied, and only {} are free",
@@ -154,143 +139,74 @@ impl Plan {
                 bytes(space.usable_bytes)
             ))
             .at(self.data.display())
-            .help("a new directory on the file system of the old one shares its files"));
+            .help("a new directory on the file system of the old one shares its files, except those with old message formats"));
         }
         Ok(())
     }
-
-    fn summary(&self) -> Summary {
-        let configs =
-            |is_kind: fn(&ConfigEntity) -> bool| self.image.configs.keys().filter(|it| is_kind(it)).count();
-        let brokers = self.incarnations.keys().map(|id| {
-            let directories = || self.original.directories.iter().filter(|it| it.meta.node_id == id.get());
-            Broker {
-                id: id.get(),
-                directories: directories().map(|it| it.path().display().to_string()).collect(),
-                was_stopped_cleanly: directories().all(|it| it.was_clean),
-                logs: directories().map(|it| it.logs.len()).sum(),
-            }
-        });
-        Summary {
-            cluster_id: self.original.cluster_id.clone(),
-            from: match self.original.system {
-                SourceKind::Kafka => "Apache Kafka",
-                SourceKind::Ketcd => "ketcd",
-            },
-            brokers: brokers.collect(),
-            topics: self.image.topics.len(),
-            partitions: self.image.topics.values().map(|topic| topic.partitions.len()).sum(),
-            size_bytes: self.size_bytes(),
-            configurations: configs(|it| !matches!(it, ConfigEntity::User(_) | ConfigEntity::Quota(_))),
-            users: configs(|it| matches!(it, ConfigEntity::User(_))),
-            access_rules: self.image.acls.values().map(|entries| entries.len()).sum(),
-            quotas: configs(|it| matches!(it, ConfigEntity::Quota(_))),
-            differences: self.differences.clone(),
-        }
-    }
-
-    pub fn print(&self, output: OutputArgs) -> Outcome {
-        let summary = self.summary();
-        output.print(&summary, |_| self.text(&summary))
-    }
-
-    fn text(&self, summary: &Summary) -> Screen {
-        let mut text = Screen::line(format!("{} cluster {}", summary.from, summary.cluster_id));
-        for broker in &summary.brokers {
-            let stop = if broker.was_stopped_cleanly { "stopped cleanly" } else { "was killed" };
-            let id = broker.id;
-            let logs = count(broker.logs, "log");
-            text.push(format!("  broker {id}: {logs} in {}; {stop}", broker.directories.join(", ")));
-        }
-        let size = bytes(summary.size_bytes);
-        text = text.and("").and(format!("To be imported into {}", self.data.display()));
-        text.push(format!(
-            "  {} with {}, {size}, {}",
-            count(summary.topics, "topic"),
-            count(summary.partitions, "partition"),
-            if self.is_shared { "linked to the old files" } else { "copied" },
-        ));
-        text.push(format!(
-            "  {}, {}, {}, {}",
-            count(summary.configurations, "configuration"),
-            count(summary.users, "user"),
-            count(summary.access_rules, "ACL"),
-            count(summary.quotas, "quota"),
-        ));
-        if !summary.differences.is_empty() {
-            text = text.and("").and("Differs");
-        }
-        for Difference { what, why } in &summary.differences {
-            text.push(format!("  {what}: {why}"));
-        }
-        text
-    }
 }
 
-/// The file that a process locks while it uses a directory.
-const LOCK: &str = ".lock";
-/// The entries that an unused directory may contain.
-const UNUSED: [&str; 3] = ["lost+found", LOCK, "meta.properties.tmp"];
-
-/// Creates the new directory and locks it. Another adoption may have written it since the plan was made.
-pub fn take_new_directory(old: &[PathBuf], data: &Path) -> Outcome<DirectoryLock> {
-    create_for_owner_of(old.first().map_or(data, PathBuf::as_path), data)?;
-    let lock = lock_to_change(data)?;
-    check_empty(data)?;
-    empty(data, &[LOCK]).map_err(|error| Error::cannot_write(data, &error))?;
-    Ok(lock)
+/// They follow from the state of the old cluster, so that a part which starts again recognizes the plan that was confirmed.
+fn incarnations(original: &SourceCluster) -> Outcome<BTreeMap<BrokerId, Uuid>> {
+    let logs: Vec<_> = found_logs(original).collect();
+    let of_broker = |broker: &BrokerId| {
+        let state = serde_json::to_vec(&(&original.cluster_id, original.age, broker, &logs))?;
+        Ok((*broker, ids::derive_uuid(&state)))
+    };
+    original.brokers.iter().map(of_broker).collect()
 }
 
-/// Removes everything in the new directory but `kept`. It was empty before, or had the rest of an interrupted adoption.
-pub fn empty(path: &Path, kept: &[&str]) -> std::io::Result<()> {
-    let volume = Volume::open(path)?;
-    for entry in volume.list("")?.unwrap_or_default() {
-        match entry.is_directory {
-            _ if entry.name == "lost+found" || kept.contains(&entry.name.as_str()) => {}
-            true => volume.remove_directory(&entry.name)?,
-            false => volume.remove_file(&entry.name)?,
-        }
-    }
-    Ok(())
+fn left_out(directory: &SourceDirectory, image: &ClusterImage) -> impl Iterator<Item = Difference> {
+    let unknown = directory.logs.iter().filter(|log| !image.topics.contains_key(&log.topic_id));
+    let names = unknown.map(|log| log.partition.to_string()).chain(directory.others.iter().cloned());
+    names.map(|name| Difference {
+        what: format!("directory {name}"),
+        why: format!(
+            "left out: the cluster's metadata has no such partition on broker {}",
+            directory.meta.node_id
+        ),
+    })
+}
+
+fn conversions(original: &SourceCluster) -> Option<Difference> {
+    let converted = logs_in(&original.directories).filter(|(_, log)| log.converted_bytes() > 0);
+    let topics: BTreeSet<&str> = converted.map(|(_, log)| log.partition.topic.as_str()).collect();
+    (!topics.is_empty()).then(|| Difference {
+        what: format!("message formats 0 and 1 in {}", words::list(topics)),
+        why: "converted into new files of format 2".to_owned(),
+    })
+}
+
+/// What to know about the place of the new directory.
+fn placement(old: &Path, data: &Path) -> Option<Difference> {
+    let why = if read::is_within(existing(data)?, old) {
+        "contains the new directory: Kafka does not start on it until that is moved away"
+    } else if !have_same(Volume::mount_id, old, data) {
+        "is in another mount than the new directory, so its files are copied"
+    } else {
+        return None;
+    };
+    Some(Difference { what: old.display().to_string(), why: why.to_owned() })
+}
+
+/// The owner of the new files, if that user may not link the old ones.
+fn new_owner(old: &Path, data: &Path) -> Option<u32> {
+    let before = owner_of(old).ok()?;
+    owner_of_new_files(data, old).ok().filter(|after| ![before, 0].contains(after))
 }
 
 /// What to know about the owner of files that are linked into both an old and a new directory.
 fn owners(old: &Path, data: &Path) -> Option<Difference> {
     let before = owner_of(old).ok()?;
-    let after = owner_of_new_files(data, old).ok()?;
-    Some(if before == after || after == 0 {
-        Difference {
+    Some(match new_owner(old, data) {
+        None => Difference {
             what: format!("owner of the shared files: user {before}"),
             why: "stays: chown on the new directory would change it in the old one too. To run ketcd as another user, create the new directory for that user first".to_owned(),
-        }
-    } else {
-        Difference {
+        },
+        Some(after) => Difference {
             what: format!("owner of the files: user {after} instead of {before}"),
-            why: "they are copied if the file system cannot share them between users (XFS and Btrfs can)"
-                .to_owned(),
-        }
+            why: "they are copied if the file system cannot share them between users (XFS and Btrfs can)".to_owned(),
+        },
     })
-}
-
-/// Accepts what an interrupted adoption has left.
-fn check_empty(data: &Path) -> Outcome {
-    let refused =
-        |why: String| Err(Error::failure(why).at(data.display()).help("name a new directory: --data NEW"));
-    if !read::exists(data) {
-        return Ok(());
-    }
-    match read::directory(data) {
-        Ok(entries)
-            if is_unfinished(data)
-                || entries.iter().all(|(path, _)| {
-                    UNUSED.iter().any(|name| path.ends_with(name)) || is_unfinished(path)
-                }) =>
-        {
-            Ok(())
-        }
-        Ok(_) => refused("the new directory is not empty".to_owned()),
-        Err(error) => refused(format!("the new directory cannot be used: {error}")),
-    }
 }
 
 /// The path itself or its nearest parent that exists.
@@ -301,9 +217,9 @@ fn existing(path: &Path) -> Option<&Path> {
         .find(|path| read::exists(path))
 }
 
-fn on_same_device(one: &Path, other: &Path) -> bool {
-    let device = |path: &Path| existing(path).and_then(|path| Volume::open(path).ok()?.device_id().ok());
-    device(one).is_some_and(|id| device(other) == Some(id))
+fn have_same(id: fn(&Volume) -> std::io::Result<u64>, one: &Path, other: &Path) -> bool {
+    let id_of = |path: &Path| id(&*Volume::open(existing(path)?).ok()?).ok();
+    id_of(one) == id_of(other)
 }
 
 /// Fails if the directory of a partition with committed records has disappeared.

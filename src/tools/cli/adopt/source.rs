@@ -9,23 +9,26 @@ use crate::cli::meta::backup::read_backup;
 use crate::cli::prelude::*;
 use crate::config::registry::BROKER_KEYS;
 use crate::config::{self, AlterOp, Change, Config, Dynamic, LoadOptions, Mode, Owner, validate_change};
-use crate::log::adopt::{SourceDirectory, SourceError, SourceLog};
-use crate::log::format::file_names::KRAFT_DIRECTORY;
+use crate::log::adopt::{Depth, SourceDirectory, SourceError, SourceLog};
+use crate::log::format::file_names::{KRAFT_DIRECTORY, PARTITION_METADATA};
 use crate::metadata::backup::{self, Backup};
 use crate::metadata::image::ConfigEntity;
 use crate::migration::kraft::export::is_exported;
 use crate::migration::kraft::log::MetadataLog;
 use crate::migration::kraft::{KafkaMetadata, import, log as metadata_log};
 use crate::migration::replicas::Difference;
+use crate::migration::zookeeper::{ZooKeeperCluster, derived_topic_id};
 use crate::records::segments::verify::batches_up_to;
 use crate::sys::files::read;
-use crate::types::{Clock, ids};
+use crate::types::{BrokerId, Clock, TopicId, ids};
 
 /// The system that wrote the directories.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SourceKind {
-    /// Apache Kafka.
+    /// Apache Kafka with KRaft.
     Kafka,
+    /// Apache Kafka with ZooKeeper.
+    ZooKeeper,
     Ketcd,
 }
 
@@ -35,6 +38,8 @@ pub struct SourceCluster {
     pub system: SourceKind,
     pub cluster_id: String,
     pub directories: Vec<SourceDirectory>,
+    /// The owners of the directories, without nodes that are only controllers.
+    pub brokers: BTreeSet<BrokerId>,
     /// Its metadata, as ketcd's keys.
     pub metadata: Backup,
     /// How new the metadata is: of several directories, the one with the greatest value has the newest.
@@ -45,30 +50,82 @@ pub struct SourceCluster {
 
 impl SourceCluster {
     /// Reads and checks the directories.
-    pub fn read(paths: &[PathBuf]) -> Outcome<Self> {
-        let directories = read_directories(paths)?;
+    pub fn read(paths: &[PathBuf], depth: Depth, zookeeper: Option<ZooKeeperCluster>) -> Outcome<Self> {
+        let directories = read_directories(paths, depth)?;
+        check_mode(&directories, zookeeper.is_some())?;
         let cluster_id = cluster_id(&directories)?;
-        if let Some(kafka) = newest_log(&directories)? {
-            let brokers = &kafka.metadata.brokers;
-            check_all_named(&directories, |id| {
-                brokers.get(&id).map(|it| it.log_dirs.clone()).unwrap_or_default()
-            })?;
-            let config = defaults()?;
-            let check =
-                |entity: &ConfigEntity, key: &str, value: &str| check_config(&config, entity, key, value);
-            let now = Clock::system().now_ms();
-            let (metadata, differences) = import::import(&kafka.metadata, &cluster_id, now, &check);
-            check_logs(&directories, &kafka.metadata)?;
-            let age = kafka.end;
-            return Ok(Self {
-                system: SourceKind::Kafka,
-                cluster_id,
-                directories,
-                metadata,
-                age,
-                differences,
-            });
+        if let Some(zookeeper) = zookeeper {
+            return Self::of_zookeeper(directories, cluster_id, zookeeper);
         }
+
+        check_topic_ids(&directories)?;
+        match newest_log(&directories)? {
+            Some(log) => Self::of_kraft(directories, cluster_id, &log),
+            None => Self::of_ketcd(directories, cluster_id),
+        }
+    }
+
+    fn of_zookeeper(
+        mut directories: Vec<SourceDirectory>,
+        cluster_id: String,
+        zookeeper: ZooKeeperCluster,
+    ) -> Outcome<Self> {
+        if zookeeper.cluster_id != cluster_id {
+            let why = format!(
+                "the directories belong to the cluster {cluster_id}, but ZooKeeper has {}",
+                zookeeper.cluster_id
+            );
+            return Err(Error::failure(why).help("give the value of zookeeper.connect of these brokers"));
+        }
+
+        for directory in &mut directories {
+            match_by_name(directory, &zookeeper)?;
+        }
+        let age = (zookeeper.controller_epoch, 0);
+        let mut cluster = Self::of_kafka(directories, cluster_id, &zookeeper.metadata, age)?;
+        cluster.differences.extend(zookeeper.differences);
+        Ok(Self { system: SourceKind::ZooKeeper, ..cluster })
+    }
+
+    fn of_kraft(
+        mut directories: Vec<SourceDirectory>,
+        cluster_id: String,
+        log: &MetadataLog,
+    ) -> Outcome<Self> {
+        let KafkaMetadata { brokers, topics, .. } = &log.metadata;
+        check_all_named(&directories, |id| {
+            brokers.get(&id).map(|it| it.log_dirs.clone()).unwrap_or_default()
+        })?;
+
+        let ids: BTreeMap<&str, TopicId> =
+            topics.iter().map(|(id, topic)| (topic.name.as_str(), *id)).collect();
+        for log in
+            directories.iter_mut().flat_map(|it| &mut it.logs).filter(|log| log.topic_id == TopicId::ZERO)
+        {
+            log.topic_id = ids.get(log.partition.topic.as_str()).copied().unwrap_or(TopicId::ZERO);
+        }
+        Self::of_kafka(directories, cluster_id, &log.metadata, log.end)
+    }
+
+    fn of_kafka(
+        directories: Vec<SourceDirectory>,
+        cluster_id: String,
+        kafka: &KafkaMetadata,
+        age: (i32, i64),
+    ) -> Outcome<Self> {
+        check_logs(&directories, kafka)?;
+        let config = defaults()?;
+        let check = |entity: &ConfigEntity, key: &str, value: &str| check_config(&config, entity, key, value);
+        let (metadata, differences) = import::import(kafka, &cluster_id, Clock::system().now_ms(), &check);
+
+        let is_of_broker = |it: &&SourceDirectory| {
+            it.uses_zookeeper || !it.logs.is_empty() || kafka.brokers.contains_key(&it.meta.node_id)
+        };
+        let brokers = directories.iter().filter(is_of_broker).map(|it| BrokerId(it.meta.node_id)).collect();
+        Ok(Self { system: SourceKind::Kafka, cluster_id, directories, brokers, metadata, age, differences })
+    }
+
+    fn of_ketcd(directories: Vec<SourceDirectory>, cluster_id: String) -> Outcome<Self> {
         let Some(metadata) = newest_backup(&directories)? else {
             return Err(Error::failure("none of these directories has the cluster's metadata")
                 .help("Apache Kafka stores it in __cluster_metadata-0 of metadata.log.dir (by default the first of log.dirs): name that directory too")
@@ -79,12 +136,17 @@ impl SourceCluster {
         let age = (i32::try_from(generation).unwrap_or(i32::MAX), revision);
         Ok(Self {
             system: SourceKind::Ketcd,
+            brokers: directories.iter().map(|it| BrokerId(it.meta.node_id)).collect(),
             cluster_id,
             directories,
             metadata,
             age,
             differences: Vec::new(),
         })
+    }
+
+    pub fn directories_of(&self, broker: BrokerId) -> impl Iterator<Item = &SourceDirectory> {
+        self.directories.iter().filter(move |directory| directory.meta.node_id == broker.get())
     }
 
     /// Reads and checks every record.
@@ -120,14 +182,64 @@ fn refused(error: SourceError) -> Error {
 }
 
 /// Reads the directories of stopped brokers.
-pub fn read_directories(paths: &[PathBuf]) -> Outcome<Vec<SourceDirectory>> {
+pub fn read_directories(paths: &[PathBuf], depth: Depth) -> Outcome<Vec<SourceDirectory>> {
     let mut progress = Progress::start();
     let mut done = 0;
     let mut each = || {
         done += 1;
         progress.show(|| format!("{done} logs checked"));
     };
-    paths.iter().map(|path| SourceDirectory::read(path, &mut each).map_err(refused)).collect()
+    paths.iter().map(|path| SourceDirectory::read(path, depth, &mut each).map_err(refused)).collect()
+}
+
+fn check_mode(directories: &[SourceDirectory], has_zookeeper: bool) -> Outcome {
+    let Some(other) = directories.iter().find(|it| it.uses_zookeeper != has_zookeeper) else { return Ok(()) };
+    let error = if has_zookeeper {
+        Error::failure("this broker does not keep its metadata in ZooKeeper").help("leave out --zookeeper")
+    } else {
+        Error::failure("this broker keeps its metadata in ZooKeeper")
+            .help("add the value of its zookeeper.connect: --zookeeper HOSTS[/CHROOT]")
+    };
+    Err(error.at(other.path().display()))
+}
+
+/// Without ZooKeeper, a log has the id of its topic before its first record.
+pub fn check_topic_ids(directories: &[SourceDirectory]) -> Outcome {
+    let found = logs_in(directories).find(|(_, log)| log.topic_id == TopicId::ZERO && log.size_bytes() > 0);
+    let Some((directory, log)) = found else { return Ok(()) };
+    let path = directory.path().join(log.partition.to_string());
+    Err(refused(SourceError::BadLog { path, why: format!("{PARTITION_METADATA} is missing or damaged") }))
+}
+
+/// Gives each log the id of the topic with its name. With ZooKeeper, a broker that is offline keeps the logs of replicas that are moved
+/// away or deleted: those are left out.
+fn match_by_name(directory: &mut SourceDirectory, zookeeper: &ZooKeeperCluster) -> Outcome {
+    let topics: BTreeMap<&str, _> =
+        zookeeper.metadata.topics.values().map(|topic| (topic.name.as_str(), topic)).collect();
+    for mut log in std::mem::take(&mut directory.logs) {
+        let name = log.partition.topic.as_str();
+        let partition = topics.get(name).and_then(|topic| topic.partitions.get(&log.partition.partition));
+        let Some(partition) = partition.filter(|it| it.replicas.contains(&directory.meta.node_id)) else {
+            directory.others.push(log.partition.to_string());
+            continue;
+        };
+
+        let id = partition.topic_id;
+        if ![id, TopicId::ZERO].contains(&log.topic_id) && id != derived_topic_id(&zookeeper.cluster_id, name)
+        {
+            return Err(Error::failure(format!(
+                "the log has the topic id {}, but ZooKeeper has {id}",
+                log.topic_id
+            ))
+            .at(directory.path().join(log.partition.to_string()).display())
+            .help(format!(
+                "Kafka refuses it too. If it is the same topic, remove the file {PARTITION_METADATA} there"
+            )));
+        }
+        log.topic_id = id;
+        directory.logs.push(log);
+    }
+    Ok(())
 }
 
 fn cluster_id(directories: &[SourceDirectory]) -> Outcome<String> {
@@ -217,7 +329,7 @@ fn check_logs(directories: &[SourceDirectory], metadata: &KafkaMetadata) -> Outc
                         "the directories of broker {broker} have no log of {}-{}",
                         topic.name, partition.partition_id
                     ))
-                    .help("they are incomplete: copy them again")
+                    .help("name all directories in its log.dirs; if they are copies, copy them again")
                     .help("if the broker was killed while the topic was created, start it once more and stop it"));
                 }
             }

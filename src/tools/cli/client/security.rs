@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use super::bootstrap::{Bootstrap, Source};
 use super::login::Login;
-use super::settings::Settings;
+use super::settings::{Settings, has_effect};
 use crate::cli::prelude::*;
 use crate::security::client::{BearerSettings, ClientSecurity, ClientSettings};
 use crate::security::sasl::listener::SecurityProtocol;
@@ -29,6 +29,14 @@ pub struct ClientSecurityArgs {
 impl ClientSecurityArgs {
     pub fn new(command_config: Option<PathBuf>) -> Self {
         Self { command_config, ..Self::default() }
+    }
+
+    /// Settings from the file of another program. Those without an effect here are left out.
+    pub fn of_settings(settings: impl IntoIterator<Item = (String, String)>) -> Self {
+        Self {
+            settings: settings.into_iter().filter(|(key, _)| has_effect(key)).collect(),
+            ..Self::default()
+        }
     }
 
     /// The brokers that the settings name.

@@ -134,7 +134,7 @@ impl Settings {
     }
 }
 
-fn has_effect(key: &str) -> bool {
+pub(super) fn has_effect(key: &str) -> bool {
     KNOWN.contains(&key) || MORE_KNOWN.contains(&key)
 }
 

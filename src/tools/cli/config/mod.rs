@@ -1,7 +1,10 @@
 //! `ketcd config`: lists and explains configuration keys, checks files, shows where values come from, converts files; and changes the
 //! configuration of a running cluster.
 
+mod compare;
 mod dynamic;
+mod mirror_maker;
+mod properties;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -9,6 +12,7 @@ use std::sync::Arc;
 
 use clap::Args;
 
+pub use self::properties::read_properties;
 use super::prelude::*;
 use crate::config::key::{Key, Support, Update};
 use crate::config::problem::Severity;
@@ -30,6 +34,8 @@ commands! {
         Show(ShowArgs) => show,
         /// Convert a server.properties file to TOML
         Convert(ConvertArgs) => convert,
+        /// Check that the target of MirrorMaker 2 keeps all that its source keeps
+        Compare(compare::CompareArgs) => compare::run,
         /// Show what was set at run time for brokers, a topic or a group
         Describe(dynamic::DescribeArgs) => dynamic::describe,
         /// Change the configuration of a running cluster

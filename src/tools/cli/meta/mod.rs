@@ -12,6 +12,7 @@ use self::etcd::EtcdArgs;
 use super::prelude::*;
 use super::terminal::output::json_line;
 use crate::embedded_etcd::{self, EmbeddedEtcd, EmbeddedOptions};
+use crate::log::adopt::is_unfinished;
 use crate::metadata::copy::{self, Copied, Purpose};
 use crate::metadata::inspect::{Entry, StoredCluster};
 use crate::metadata::keys::Keys;
@@ -139,6 +140,12 @@ async fn watch(args: WatchArgs) -> Outcome {
 }
 
 async fn copy(args: CopyArgs) -> Outcome {
+    if is_unfinished(&args.data) {
+        return Err(Error::failure("`ketcd adopt` did not finish this directory")
+            .at(args.data.display())
+            .help("run it again"));
+    }
+
     let [unfinished, own, copied] =
         [embedded_etcd::COPYING_FILE_NAME, embedded_etcd::FILE_NAME, embedded_etcd::COPIED_FILE_NAME]
             .map(|name| args.data.join(name));

@@ -4,6 +4,7 @@ mod dev_security;
 pub mod dev_store;
 mod image;
 mod nodes;
+mod unadopted;
 
 use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
@@ -91,7 +92,7 @@ pub struct DevArgs {
 #[command(after_help = "\
 Examples:
   ketcd broker --config /etc/ketcd/ketcd.toml
-  ketcd broker --config server.properties --set etcd.endpoints=http://etcd-0:2379,http://etcd-1:2379
+  ketcd broker --config server.properties --set log.dirs=/data --set etcd.endpoints=http://etcd:2379
   KETCD_NODE_ID=3 KETCD_ETCD_ENDPOINTS=http://etcd:2379 ketcd broker")]
 pub struct BrokerArgs {
     /// Configuration file: Kafka's server.properties, or TOML
@@ -113,6 +114,11 @@ pub struct BrokerArgs {
 
 /// Runs a development broker until a signal stops it.
 pub async fn dev(mut args: DevArgs, web_ui: WebUi) -> Outcome {
+    match &args.data {
+        Some(data) => unadopted::check(&[data], None)?,
+        None if args.ephemeral => {}
+        None => unadopted::check_log_dirs(&load_options(Mode::Dev, None, args.set.clone()))?,
+    }
     if !args.topics.is_empty() {
         args.set.push(("create.topics".to_owned(), args.topics.join(",")));
     }
@@ -189,6 +195,7 @@ pub async fn broker(args: BrokerArgs, web_ui: WebUi) -> Outcome {
         return image::start(options, &args, web_ui).await;
     }
 
+    unadopted::check_log_dirs(&options)?;
     let (config, _) = load(&options, args.log_level.clone())?;
     let mut signals = StopSignals::new()?;
     run(config, web_ui, async || signals.recv().await, |node| args.announce(node)).await

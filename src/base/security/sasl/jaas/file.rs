@@ -29,6 +29,15 @@ pub struct JaasLocation {
 }
 
 impl JaasLocation {
+    /// The file that a line of a properties file names, as the option of the JVM would.
+    pub fn in_properties(properties: &BTreeMap<String, String>) -> Option<Self> {
+        Some(Self {
+            variable: PROPERTY,
+            path: properties.get(PROPERTY)?.into(),
+            properties: properties.clone(),
+        })
+    }
+
     pub fn find(env: &BTreeMap<String, String>) -> Option<Self> {
         VARIABLES.into_iter().find_map(|variable| {
             let properties = system_properties(env.get(variable)?);
@@ -75,6 +84,11 @@ impl JaasFile {
     pub fn of_listener(&self, listener: &str, mechanism: Mechanism) -> Option<JaasConfig> {
         let own = self.sections.get(&format!("{}.KafkaServer", listener.to_lowercase()));
         entry_for(own.or_else(|| self.sections.get("KafkaServer"))?, mechanism)
+    }
+
+    /// The login of Kafka's brokers at ZooKeeper.
+    pub fn of_zookeeper_client(&self) -> Option<&JaasConfig> {
+        self.sections.get("Client")?.first()
     }
 
     pub fn of_client(&self, mechanism: Mechanism) -> Option<JaasConfig> {

@@ -16,7 +16,7 @@ use std::time::Duration;
 use self::member::Etcd;
 use self::plan::{Container, MemberPlan, Plan};
 use self::quorum::{Quorum, RETRY_PAUSE, lacks_quorum};
-use super::{BrokerArgs, WebUi, load, run};
+use super::{BrokerArgs, WebUi, load, run, unadopted};
 use crate::cli::config::refuse;
 use crate::cli::prelude::*;
 use crate::cli::signals::StopSignals;
@@ -40,6 +40,7 @@ pub async fn start(mut options: LoadOptions, args: &BrokerArgs, web_ui: WebUi) -
     let mut signals = StopSignals::new()?;
     options.env.retain(|name, value| name != ENDPOINTS_VARIABLE || !value.is_empty());
     bitnami::add_defaults(&mut options, &exists)?;
+    unadopted::check_log_dirs(&options)?;
     let container = inspect(&options)?;
     let plan = container.plan()?;
     if container.takes_admin_port() {

@@ -1,0 +1,100 @@
+//! Compares Kafka's `server.properties` with the settings that ketcd will run with. The directories have neither.
+
+use std::path::{Path, PathBuf};
+
+use crate::cli::config::{load_options, refuse};
+use crate::cli::prelude::*;
+use crate::config::compare::{self, Changed, Regression};
+use crate::config::problem::Severity;
+use crate::config::{self, ConfigErrors, Dynamic, LoadOptions, Mode, Problem, Settings};
+use crate::metadata::backup::Backup;
+use crate::metadata::image::ConfigEntity;
+use crate::migration::replicas::Difference;
+
+#[derive(Debug, clap::Args)]
+pub struct SettingsArgs {
+    /// Kafka's server.properties: stop if ketcd's settings would shorten a retention, or not enforce ACLs or logins
+    #[arg(long, value_name = "FILE")]
+    pub kafka_config: Option<PathBuf>,
+    /// The settings that ketcd will run with, as for `ketcd broker`; its variables count too
+    #[arg(short, long, value_name = "FILE", env = "KETCD_CONFIG")]
+    config: Option<PathBuf>,
+    /// One more of those settings (repeatable)
+    #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
+    set: Vec<(String, String)>,
+}
+
+impl SettingsArgs {
+    pub fn of_ketcd(&self) -> LoadOptions {
+        load_options(Mode::Broker, self.config.clone(), self.set.clone())
+    }
+
+    /// Fails if ketcd would keep or protect less. Returns the other differences.
+    pub fn check(&self, metadata: &Backup) -> Outcome<Vec<Difference>> {
+        let Some(path) = &self.kafka_config else { return Ok(vec![unchecked()]) };
+        let (old, plug_ins) = read_of_kafka(path)?;
+        let (new, problems) = config::inspect(&self.of_ketcd());
+        refuse_any(problems, |problem| problem.severity == Severity::Error)?;
+
+        let image = metadata.image();
+        let cluster = image.configs.get(&ConfigEntity::ClusterDefault).map(AsRef::as_ref);
+        let regressions = compare::regressions(&old, &new, &Dynamic { broker: None, cluster });
+        if !regressions.is_empty() {
+            return Err(refusal(regressions).at(path.display()));
+        }
+
+        let changed = compare::changes(&old, &new).into_iter().map(|Changed { name, old, new }| Difference {
+            what: format!("setting {name}"),
+            why: format!("{new:?} instead of {old:?}"),
+        });
+        Ok(changed.chain(plug_ins).collect())
+    }
+}
+
+fn unchecked() -> Difference {
+    Difference {
+        what: "retention, ACL and login settings of server.properties".to_owned(),
+        why: "not checked, and by default ketcd deletes records after 7 days: add --kafka-config server.properties, and ketcd's settings with --config FILE or --set".to_owned(),
+    }
+}
+
+/// Also returns the Java classes that the file names.
+fn read_of_kafka(path: &Path) -> Outcome<(Settings, Vec<Difference>)> {
+    let mut options = load_options(Mode::Broker, Some(path.to_owned()), Vec::new());
+    // Here these variables are settings of ketcd. The exception names a JAAS file.
+    options.env.retain(|name, _| {
+        name == "KAFKA_OPTS" || !(name.starts_with("KETCD_") || name.starts_with("KAFKA_"))
+    });
+    let (settings, problems) = config::inspect(&options);
+
+    let names = problems.iter().filter_map(|problem| problem.headline.split(' ').next());
+    let plug_ins = names.filter(|name| name.contains(".class")).map(|name| Difference {
+        what: format!("setting {name}"),
+        why: "left out: ketcd runs no Java classes".to_owned(),
+    });
+    let plug_ins = plug_ins.collect();
+
+    refuse_any(problems, compare::prevents_comparison)?;
+    if !["zookeeper.connect", "process.roles"].iter().any(|key| settings.is_set_by_user(key)) {
+        return Err(Error::failure(
+            "no broker has run with this file alone: it has neither zookeeper.connect nor process.roles",
+        )
+        .at(path.display())
+        .help("add the settings that Kafka got from variables or from --override"));
+    }
+    Ok((settings, plug_ins))
+}
+
+fn refuse_any(mut problems: Vec<Problem>, matters: fn(&Problem) -> bool) -> Outcome {
+    problems.retain(matters);
+    if problems.is_empty() { Ok(()) } else { Err(refuse(&ConfigErrors { problems })) }
+}
+
+fn refusal(regressions: Vec<Regression>) -> Error {
+    let mut error = Error::failure("ketcd's settings keep or protect less than Kafka's");
+    for Regression { what, repair } in regressions {
+        error.details.push(what);
+        error = error.help(format!("set {repair}"));
+    }
+    error.help("ketcd's settings are those of --config FILE, --set and variables; in the chart, `config` and `security`")
+}
