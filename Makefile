@@ -139,8 +139,9 @@ fuzz: build-needs
 
 # Kill a broker and the commands after every step that changes something: nothing acknowledged is lost, and a repetition completes.
 steps: build-needs
-	@$(SETUP)/strace.sh
+	@for peer in strace python kafka; do $(SETUP)/$$peer.sh || exit 1; done
 	@KETCD_STEPS=1 $(TEST) crash_points
+	KETCD_STEPS=1 $(CARGO) test --locked --test system -- adoption_completes_after_a_kill
 	@$(MAKE) unit CRATE=storage ONLY=log::tests
 
 # Test damaged data directories: a new seed, TIMES=n (40) times as many random cases, every pair of files, and the tables of single faults.

@@ -15,6 +15,7 @@ mod files;
 mod groups;
 mod help;
 mod inputs;
+mod kafka_directories;
 mod permissions;
 mod prune;
 mod replicas;

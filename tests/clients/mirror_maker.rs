@@ -1,8 +1,11 @@
 //! MirrorMaker 2 copies a topic and the offsets of its groups from Apache Kafka to ketcd, and back, while `python/mirroring.py` moves the
 //! clients. It runs with the properties file of docs/migration.md.
 
+use std::collections::BTreeSet;
+use std::path::Path;
+
 use harness::connect::Worker;
-use harness::{Broker, Weight, directory, process, program, skip};
+use harness::{Broker, Weight, directory, eventually_blocking, program, skip};
 use ketcd::config::registry::TOPIC_KEYS;
 
 use crate::clients::family::{missing_kafka_or_python, python};
@@ -76,6 +79,7 @@ fn move_clients(protocol: &str, from: &Broker, to: &Broker) {
     let directory = directory();
     let file = directory.path().join("mm2.properties");
     std::fs::write(&file, properties(from, to)).unwrap();
+    compare_and_repair(&file);
     let class = "org.apache.kafka.connect.mirror.MirrorMaker";
     let worker = Worker::start(class, directory.path(), &[file]);
     mirroring(protocol, "move", &[from, to], Some(&worker));
@@ -83,25 +87,28 @@ fn move_clients(protocol: &str, from: &Broker, to: &Broker) {
     mirroring(protocol, "finish", &[to], None);
 }
 
-/// The topic's settings that the document's comparison finds in only one cluster.
-fn different_settings(kafka: &Broker, ketcd: &Broker) -> Vec<String> {
-    let command = DOCUMENT.split('`').find(|code| code.starts_with("diff ")).expect("the document has it");
-    let command =
-        command.replace("kafka-1:9092", &kafka.bootstrap()).replace("ketcd-1:9092", &ketcd.bootstrap());
-    let command = command.replace("(ketcd ", "(\"$0\" ");
-    let output = process::command("bash")
-        .args(["-c", &command])
-        .arg(program::path())
-        .env("KETCD_TIMEOUT", "60s")
-        .output()
-        .unwrap();
-    assert!(output.stderr.is_empty(), "{output:?}");
+/// Runs the comparison of the document, and then the commands that it names. Returns its first output.
+fn compare_and_repair(file: &Path) -> String {
+    let compare = || program::ketcd(&["config", "compare", file.to_str().unwrap()]);
+    let (code, text) = compare();
+    let repairs: Vec<&str> = text.lines().filter_map(|line| Some(line.split_once(" ketcd ")?.1)).collect();
+    assert_eq!(code, i32::from(!repairs.is_empty()), "{text}");
 
-    let printed = String::from_utf8(output.stdout).unwrap();
-    let rows = printed.lines().filter_map(|line| line.strip_prefix(['<', '>']));
-    // Kafka 4 sets `min.insync.replicas` for all brokers by itself.
-    let of_topic = rows.filter(|row| !row.contains("all brokers"));
-    of_topic.map(|row| row.split_whitespace().take(2).collect::<Vec<_>>().join("=")).collect()
+    for repair in repairs {
+        program::run(&repair.split(' ').collect::<Vec<_>>()).ok();
+    }
+    eventually_blocking("the comparison passes", || compare().0 == 0);
+    text
+}
+
+/// The topic's own settings that only one cluster has.
+fn different_settings(kafka: &Broker, ketcd: &Broker) -> Vec<String> {
+    let [one, other] = [kafka, ketcd].map(|broker| {
+        let printed = broker.run(&["config", "describe", "--topic", "orders", "-o", "plain"]).ok();
+        let own = printed.lines().filter(|row| !row.contains("all brokers"));
+        own.map(|row| row.split_whitespace().take(2).collect::<Vec<_>>().join("=")).collect::<BTreeSet<_>>()
+    });
+    one.symmetric_difference(&other).cloned().collect()
 }
 
 /// Moves the clients from Apache Kafka to ketcd and back. `version` selects the broker of Kafka.
@@ -121,6 +128,33 @@ fn move_both_ways(version: &[&str], protocol: &str) {
     mirroring(protocol, "forget", &[&kafka], None);
     move_clients(protocol, &ketcd, &kafka);
     assert_eq!(different_settings(&kafka, &ketcd), REFUSED_BY_KAFKA);
+}
+
+#[test]
+fn comparison_names_what_to_set_before_anything_is_copied() {
+    if let Some(why) = missing_kafka_or_python() {
+        return skip(&why);
+    }
+    let _permit = Weight::Heavy.take();
+    let kafka = Broker::start_kafka(&["--kafka", "3.9", "--set", "log.retention.hours=2160"]);
+    let ketcd = Broker::start_dev(&[]);
+    let directory = directory();
+    let file = directory.path().join("mm2.properties");
+    std::fs::write(&file, properties(&kafka, &ketcd)).unwrap();
+    kafka.run(&["topic", "create", "history"]).ok();
+    kafka.run(&["topic", "create", "own", "-c", "retention.ms=-1"]).ok();
+
+    let text = compare_and_repair(&file);
+    assert!(text.contains("retention.ms is 604800000 instead of 7776000000: history\n"), "{text}");
+    assert_eq!(ketcd.run(&["topic", "list", "-o", "plain"]).ok(), "");
+
+    kafka.run(&["topic", "create", "small", "-c", "segment.bytes=1000"]).ok();
+    ketcd.run(&["topic", "create", "own"]).ok();
+    let (code, text) = program::ketcd(&["config", "compare", file.to_str().unwrap()]);
+    assert!(
+        code == 1 && text.contains("segment.bytes") && text.contains("--topic own retention.ms=-1"),
+        "{text}"
+    );
 }
 
 #[test]

@@ -6,15 +6,13 @@
 
 use std::fs;
 use std::os::unix::fs::FileExt as _;
-use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
-use std::process::Output;
 
 use etcd_client::{Client, DeleteOptions, GetOptions};
 use harness::client::Producer;
-use harness::process::command;
-use harness::program::{self, ketcd};
-use harness::{Broker, client, copy_directory, eventually_blocking, skip};
+use harness::program::ketcd;
+use harness::steps::{at_every_step, has_strace, run_and_repeat};
+use harness::{Broker, client, copy_directory, eventually_blocking};
 use ketcd::client::ClientError;
 use ketcd::client::messages::DeleteTopicsRequest;
 use ketcd::client::messages::delete_topics_request::DeleteTopicState;
@@ -23,40 +21,10 @@ use ketcd::protocol::error::ErrorCode;
 
 use crate::broker::fixture::LONG_MS;
 
-/// System calls that change files, or send changes to etcd.
-const STEPS: &str = "write,writev,pwrite64,pwritev,pwritev2,sendto,sendmsg,rename,renameat,renameat2,unlink,unlinkat,link,linkat,mkdir,\
-mkdirat,rmdir,ftruncate,fallocate,fsync,fdatasync,msync,copy_file_range,fchmod,fchown";
-/// How long `strace` delays each step. In this time, `kill.sh` kills the process; if it is late, the process ends some steps later.
-const DELAY: &str = "1ms";
-/// More steps than any of these commands has.
-const STEPS_MAX: usize = 20_000;
-/// After one of so many steps, the process is killed. `make steps` sets `KETCD_STEPS` to 1.
-const STRIDE: usize = 61;
 /// Records in the topic `t`, and in each of their batches. Three more batches fill its first segment.
 const RECORDS: i32 = 300;
 const BATCH: i32 = 100;
 const RECORD_BYTES: usize = 2_000;
-
-/// Calls `attempt` with a program that kills a command after its first, second, ... step, until the command completes.
-fn at_every_step(mut attempt: impl FnMut(&[String]) -> bool) {
-    let stride = std::env::var("KETCD_STEPS").map_or(STRIDE, |stride| stride.parse().unwrap());
-    let mut steps = (1..STEPS_MAX).step_by(stride);
-    let last = steps.find(|step| {
-        let kill = format!("|sh '{}/tests/crash_points/kill.sh' {step}", env!("CARGO_MANIFEST_DIR"));
-        let trace = format!("trace=execve,{STEPS}");
-        let delay = format!("inject={STEPS}:delay_enter={DELAY}");
-        attempt(&["strace", "-f", "-y", "-qq", "-o", &kill, "-e", &trace, "-e", &delay].map(str::to_owned))
-    });
-    assert!(last.expect("the command completes") > 1, "no step was stopped");
-}
-
-fn is_killed(status: std::process::ExitStatus) -> bool {
-    status.signal() == Some(9) || status.code() == Some(137)
-}
-
-fn run_under(strace: &[String], arguments: &[&str]) -> Output {
-    command(&strace[0]).args(&strace[1..]).arg(program::path()).args(arguments).output().unwrap()
-}
 
 /// Runs a command, killed at each step, on a new copy of `original` each time. After each kill, it runs again and must succeed; `check` then
 /// gets the copy.
@@ -71,29 +39,10 @@ fn command_completes_after_any_kill(
         copy_directory(original, &copy);
         let arguments = arguments(place.path());
         let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-        let output = run_under(strace, &arguments);
-        let is_complete = !is_killed(output.status);
-        if is_complete {
-            let text = String::from_utf8_lossy(&output.stderr);
-            assert!(output.status.success(), "{arguments:?}: {text}");
-        } else {
-            let (code, text) = ketcd(&arguments);
-            // An adoption does not replace one that was complete.
-            let is_done = code == 0 || text.contains("not empty");
-            assert!(is_done, "again after a kill: {arguments:?}: {text}");
-        }
+        let is_complete = run_and_repeat(strace, &arguments);
         check(place.path());
         is_complete
     });
-}
-
-fn has_strace() -> bool {
-    let tried = command("strace").args(["-o", "/dev/null", "true"]).output();
-    let works = tried.is_ok_and(|tried| tried.status.success());
-    if !works {
-        skip("strace is not there, or may not trace here: run tests/setup/strace.sh");
-    }
-    works
 }
 
 /// A stopped broker with the topics `t`, of [`RECORDS`] records, and `old`. Returns the producer of `t`.

@@ -3,6 +3,7 @@
 //!
 //! The load and its checker are those of `tests/cluster`; [`cluster`] provides pods instead of processes.
 
+mod adoption;
 mod bucket;
 mod cluster;
 mod commands;

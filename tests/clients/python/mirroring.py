@@ -28,8 +28,8 @@ RULE = AclBinding(ResourceType.TOPIC, TOPIC, ResourcePatternType.LITERAL, "User:
                   AclPermissionType.ALLOW)
 # This group moves while the producer writes to the old cluster.
 BUSY = ("busy", "classic")
-# This group moves when the producer has stopped.
-CALM = ("calm", sys.argv[1])
+# This group moves when the producer has stopped. Its name is that of a sink connector.
+CALM = ("connect-calm", sys.argv[1])
 TIMEOUT = 120
 STARTING = (KafkaError.COORDINATOR_NOT_AVAILABLE, KafkaError.NOT_COORDINATOR, KafkaError.COORDINATOR_LOAD_IN_PROGRESS)
 

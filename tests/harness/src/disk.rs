@@ -67,3 +67,12 @@ pub fn files_below(directory: &Path, suffix: &str) -> Vec<PathBuf> {
     found.sort();
     found
 }
+
+/// The checksum of every file below `directory`, by its relative path.
+pub fn checksums(directory: &Path) -> std::collections::BTreeMap<PathBuf, u32> {
+    let of_file = |path: PathBuf| {
+        let sum = ketcd::types::checksum::crc32c(&std::fs::read(&path).unwrap());
+        (path.strip_prefix(directory).unwrap().to_owned(), sum)
+    };
+    files_below(directory, "").into_iter().map(of_file).collect()
+}

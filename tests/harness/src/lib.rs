@@ -43,9 +43,11 @@ pub mod sasl;
 pub mod scenario;
 pub mod share_workers;
 pub mod slow_volume;
+pub mod steps;
 pub mod store;
 pub mod wall_clock;
 mod weight;
+pub mod zookeeper;
 
 use std::path::PathBuf;
 

@@ -48,5 +48,8 @@ static() {
     buildah push -q static "docker-archive:$folder/$program.tar:$name"
 }
 static docker.io/library/pause:1 "$(command -v busybox)" -- busybox sleep 2000000000
+# It stands for the images of Kafka, in which deploy/adopt.sh runs these programs.
+for name in cat id sleep; do cp "$(command -v busybox)" "$work/$name"; done
+static docker.io/library/kafka:1 "$work"/{cat,id,sleep} -- sleep 2000000000
 # The name and version that the manifests have.
 static "$(sed -n 's/.*image: \(.*\/etcd:.*\)/\1/p' "$repository/deploy/kubernetes/overlays/cluster/etcd.yaml")" "$etcd" "${etcd}ctl" -- etcd

@@ -168,3 +168,46 @@ fn lost_committed_records_are_visible() {
     let source = SourceDirectory::read(&old.path(), Depth::Quick, || {}).unwrap();
     assert_eq!((source.logs[0].end_offset(), source.logs[0].high_watermark), (at(50), at(70)));
 }
+
+/// An uncompressed message of format 1, whose value is its offset.
+fn legacy_message(offset: u8, attributes: u8) -> Vec<u8> {
+    let body = [&[1, attributes][..], &NOW.to_be_bytes(), &[0xff; 4], &[0, 0, 0, 1, offset]].concat();
+    let size = body.len() as u32 + 4;
+    [&i64::from(offset).to_be_bytes()[..], &size.to_be_bytes(), &crc32fast::hash(&body).to_be_bytes(), &body]
+        .concat()
+}
+
+/// A log that goes on with this segment.
+fn old_with(segment: &[u8]) -> Fixture {
+    let old = old(true);
+    std::fs::write(old.file("00000000000000000050.log"), segment).unwrap();
+    old
+}
+
+#[test]
+fn old_messages_are_converted_up_to_a_torn_write_or_preallocated_space() {
+    let whole = [50, 51, 52].map(|offset| legacy_message(offset, 0)).concat();
+    for (cut, zeros, end) in [(0, 0, 53), (0, 100, 53), (3, 0, 52), (3, 100, 52), (30, 0, 52)] {
+        let old = old_with(&[&whole[..whole.len() - cut], &vec![0; zeros]].concat());
+        std::fs::remove_file(old.path().join(".kafka_cleanshutdown")).unwrap();
+        let new = adopt(&old.path());
+        assert_eq!(numbers(&new.log(small_segments())), (0..end).collect::<Vec<u8>>(), "{cut} {zeros}");
+    }
+}
+
+#[test]
+fn old_messages_that_cannot_be_converted_are_refused_by_name() {
+    let mut damaged = legacy_message(51, 0);
+    damaged[20] ^= 1;
+    for (second, named) in [
+        (damaged, "checksum"),
+        (legacy_message(51, 4), "codec 4"),
+        (legacy_message(51, 1), "gzip"),
+        (legacy_message(50, 0), "base offset 50"),
+        (vec![0; 40], "no message"),
+    ] {
+        let old = old_with(&[legacy_message(50, 0), second, legacy_message(52, 0)].concat());
+        let refusal = SourceDirectory::read(&old.path(), Depth::Quick, || {}).unwrap_err().to_string();
+        assert!(["050.log", "position 35", named].iter().all(|part| refusal.contains(part)), "{refusal}");
+    }
+}

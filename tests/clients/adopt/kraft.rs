@@ -298,6 +298,23 @@ fn kafka_cluster_of_three_brokers_moves_to_ketcd_and_back() {
     }
 }
 
+#[test]
+fn kafka_3_3_without_directory_ids_is_adopted() {
+    if let Some(why) = missing_kafka_or_python() {
+        return skip(&why);
+    }
+    let _permit = Weight::Heavy.take();
+    let mut kafka = Broker::start_kafka(&["--kafka", "3.3"]);
+    kafka.run(&["topic", "create", "t"]).ok();
+    kafka.run_with(&["topic", "produce", "t"], "a\nb\n").ok();
+    kafka.stop();
+
+    let new = directory();
+    ketcd_does(&["adopt", "--yes", "--data"], &[new.path(), &kafka.data().join("log")]);
+    let adopted = Broker::dev(new.path(), &[]).started();
+    assert_eq!(adopted.run(&["topic", "consume", "t", "--from", "start", "--exit-at-end"]).ok(), "a\nb\n");
+}
+
 fn damaged_copies_are_refused(original: &Path) {
     let copy = |damage: &dyn Fn(&Path), why: &str| {
         let here = directory();

@@ -1,0 +1,97 @@
+//! The directories of Apache Kafka, and the old ones of an adoption, are never changed by accident.
+
+use std::fs;
+use std::path::Path;
+
+use harness::disk::checksums;
+use harness::program::ketcd;
+use harness::{Broker, directory};
+
+const KRAFT: &str = "#\n#Mon Jan 01 00:00:00 UTC 2024\nversion=1\nnode.id=1\ncluster.id=c\ndirectory.id=5L6g3nShT-eMCtK--X86sw\n";
+const ZOOKEEPER: &str = "version=0\nbroker.id=1\ncluster.id=c\n";
+
+fn add_log(data: &Path, name: &str) {
+    fs::create_dir(data.join(name)).unwrap();
+    fs::write(data.join(name).join("00000000000000000000.log"), "records").unwrap();
+}
+
+#[test]
+fn directory_of_kafka_is_refused_before_any_write() {
+    for (meta, option) in [(KRAFT, "\n"), (ZOOKEEPER, " --zookeeper")] {
+        let data = directory();
+        fs::write(data.path().join("meta.properties"), meta).unwrap();
+        add_log(data.path(), "t-0");
+        let path = data.path().display();
+
+        for command in [
+            format!("dev --port 0 --tls --tiered --data {path}"),
+            format!("dev --port 0 --nodes 3 --data {path}"),
+            format!("dev --port 0 --set log.dirs={path}"),
+            format!("broker --set etcd.endpoints=embedded --set log.dirs={path}/new,{path}"),
+            format!("broker --kafka-image --set log.dir={path}"),
+        ] {
+            let (code, text) = ketcd(&command.split(' ').collect::<Vec<_>>());
+            assert!(
+                code == 78 && text.contains(&format!("ketcd adopt {path} --data NEW{option}")),
+                "{command}: {text}"
+            );
+            assert_eq!(fs::read_dir(data.path()).unwrap().count(), 2, "{command}");
+        }
+    }
+}
+
+#[test]
+fn metadata_of_kafka_is_no_stray_in_a_directory_that_ketcd_has_used() {
+    let data = directory();
+    let mut broker = Broker::dev(data.path(), &[]).started();
+    broker.stop();
+    add_log(data.path(), "__cluster_metadata-0");
+    add_log(data.path(), "unknown-0");
+
+    broker.start();
+    let strays = harness::eventually_blocking("strays are listed", || {
+        Some(broker.run(&["topic", "strays", "-o", "json"]).ok()).filter(|text| text.contains("unknown"))
+    });
+    assert!(!strays.contains("__cluster_metadata"), "{strays}");
+    assert!(data.path().join("__cluster_metadata-0").is_dir());
+}
+
+#[test]
+fn old_logs_are_removed_only_if_the_new_directory_has_all_and_was_served() {
+    let old = directory();
+    let mut before = Broker::dev(old.path(), &[]).started();
+    before.run(&["topic", "create", "t"]).ok();
+    before.run_with(&["topic", "produce", "t"], "a\n").ok();
+    before.stop();
+    let adopt = || {
+        let new = directory();
+        assert_eq!(
+            ketcd(&["adopt", old.path().to_str().unwrap(), "--data", new.path().to_str().unwrap(), "--yes"])
+                .0,
+            0
+        );
+        Broker::dev(new.path(), &[]).owning(new)
+    };
+    let remove =
+        |new: &Broker| ketcd(&["adopt", "--remove-old", "--yes", "--data", new.data().to_str().unwrap()]).1;
+
+    let mut outdated = adopt();
+    assert!(remove(&outdated).contains("no broker has served"));
+    outdated.start();
+    outdated.stop();
+    before.start();
+    before.run_with(&["topic", "produce", "t"], "b\n").ok();
+    assert!(remove(&outdated).contains("a broker uses"));
+    before.stop();
+    let files = checksums(old.path());
+    assert!(remove(&outdated).contains("since it was adopted"));
+    assert_eq!(checksums(old.path()), files);
+
+    add_log(old.path(), "left.out");
+    let mut new = adopt().started();
+    new.stop();
+    assert!(remove(&new).contains("Done"));
+    assert!(!old.path().join("t-0").exists() && old.path().join("left.out").exists());
+    new.start();
+    assert_eq!(new.run(&["topic", "consume", "t", "--from", "start", "--exit-at-end"]).ok(), "a\nb\n");
+}

@@ -1,0 +1,15 @@
+//! `ketcd adopt` takes over the directories of real brokers of Apache Kafka.
+
+mod kraft;
+mod old_formats;
+mod zookeeper;
+
+use harness::program::ketcd;
+
+/// Runs `ketcd` with the words of `command`, which must end with this exit code. Returns all its output.
+#[track_caller]
+fn ends_with(code: i32, command: &str) -> String {
+    let (found, text) = ketcd(&command.split(' ').collect::<Vec<_>>());
+    assert_eq!(found, code, "{command}: {text}");
+    text
+}
