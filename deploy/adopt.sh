@@ -139,6 +139,8 @@ podSecurityContext: {runAsUser: $user, runAsGroup: $group, fsGroup: ${fs_group:-
 storage: {$storage}
 config:
   node.id: "$ids"
+  # Users of Kafka with the names admin and broker keep their passwords.
+  scram.initial.users.update: false
 END
     # With the chart's default, topics with two replicas would refuse writes while one broker restarts.
     { echo min.insync.replicas=1; cat "$work/server.properties"; } | tr -d ' \t\r' | grep -E "^($kept_keys)[=:]" |

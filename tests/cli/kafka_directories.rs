@@ -75,6 +75,7 @@ fn old_logs_are_removed_only_if_the_new_directory_has_all_and_was_served() {
     let remove =
         |new: &Broker| ketcd(&["adopt", "--remove-old", "--yes", "--data", new.data().to_str().unwrap()]).1;
 
+    let unserved = adopt();
     let mut outdated = adopt();
     assert!(remove(&outdated).contains("no broker has served"));
     outdated.start();
@@ -87,11 +88,17 @@ fn old_logs_are_removed_only_if_the_new_directory_has_all_and_was_served() {
     assert!(remove(&outdated).contains("since it was adopted"));
     assert_eq!(checksums(old.path()), files);
 
+    assert!(
+        Broker::on_etcd(unserved.data(), "embedded", &[]).fails_to_start(78).contains("since it was adopted")
+    );
+
     add_log(old.path(), "left.out");
     let mut new = adopt().started();
     new.stop();
     assert!(remove(&new).contains("Done"));
     assert!(!old.path().join("t-0").exists() && old.path().join("left.out").exists());
+    before.fails_to_start(78);
+    assert!(remove(&new).contains("Done"));
     new.start();
     assert_eq!(new.run(&["topic", "consume", "t", "--from", "start", "--exit-at-end"]).ok(), "a\nb\n");
 }

@@ -189,6 +189,9 @@ fn volumes_of_strimzi_are_adopted_and_freed() {
     cluster.until_rolled_out();
     helm(cluster, &format!("{UPGRADE} --set adopt.enabled=false --wait"));
     assert_eq!(records(&shop.bootstrap()), "a\nb\n");
+
+    shop.kafka[0].process.spawn();
+    assert!(!shop.kafka[0].process.wait().success(), "Kafka would serve empty partitions");
     shop.cluster.delete();
 }
 

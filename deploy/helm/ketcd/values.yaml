@@ -116,7 +116,8 @@ listeners:
 # The name of one more Service with the ports of all listeners, such as that at which the clients of Kafka began.
 extraBootstrapService: ""
 
-# The pods take over the logs of Apache Kafka on their volumes: see "On Kubernetes" in docs/migration.md.
+# The pods take over the logs of Apache Kafka on their volumes: see "On Kubernetes" in docs/migration.md. Meanwhile no replicas are
+# rebalanced, because the old files keep their space.
 adopt:
   enabled: false
 

@@ -89,14 +89,15 @@ fn of_acls(old: &Settings, new: &Settings) -> Option<Regression> {
 
 fn of_logins(old: &Settings, new: &Settings) -> Vec<Regression> {
     let before = listeners::bound(old);
-    let of_brokers = ["inter.broker.listener.name", "control.plane.listener.name"].map(|key| old.text(key));
+    let of_brokers =
+        ["inter.broker.listener.name", "security.inter.broker.protocol", "control.plane.listener.name"]
+            .map(|key| old.text(key));
     let is_for_clients =
         |old: &ListenerConfig| !of_brokers.iter().flatten().any(|name| name.eq_ignore_ascii_case(&old.name));
 
     let was_open = |listener: &ListenerConfig| {
         let is_as_open = |old: &ListenerConfig| !needs_login(old) && (!is_local(old) || is_local(listener));
-        let same_port = before.iter().find(|old| old.port == listener.port);
-        match same_port.or_else(|| before.iter().find(|old| old.name == listener.name)) {
+        match before.iter().find(|old| old.port == listener.port) {
             Some(old) => is_as_open(old),
             None => before.iter().any(|old| is_for_clients(old) && is_as_open(old)),
         }
@@ -223,6 +224,7 @@ mod tests {
             ("listeners=SASL_SSL://:9093,SSL://:9091 inter.broker.listener.name=SSL", true),
             ("listeners=SASL_SSL://:9093,PLAINTEXT://127.0.0.1:9092", true),
             ("listeners=SASL_SSL://:9093,PLAINTEXT://:9092", false),
+            ("listeners=SASL_SSL://:9093,PLAINTEXT://:9091", true),
             ("listeners=SSL://:9093", false),
         ] {
             assert_eq!(repairs(old, "").contains("SASL"), is_regression, "{old}");

@@ -124,6 +124,16 @@ pub async fn admits(
             let what = format!("another cluster ({}) under {}", there.value.cluster_id, to.keys.prefix());
             Err(MetadataError::AlreadyExists { what })
         }
+        // Two adoptions of one Kafka have the same id.
+        Some((there, _))
+            if purpose == Purpose::Move && there.value.created_ms != backup.cluster()?.value.created_ms =>
+        {
+            let what = format!(
+                "a cluster with this id from another adoption or first start under {}",
+                to.keys.prefix()
+            );
+            Err(MetadataError::AlreadyExists { what })
+        }
         there => Ok(there.is_none() || purpose == Purpose::Replace),
     }
 }

@@ -116,6 +116,14 @@ fn old_message_formats_are_converted_batch_for_batch() {
     ends_with(0, &format!("log verify --allow-gaps {}/node-2", new.path().display()));
     assert_eq!(checksums(&kafka.old("")), before);
 
+    let second = directory();
+    let done = ends_with(0, &(kafka.adopt(&["1", "2"], second.path()) + " --yes"));
+    assert!(!done.contains("ketcd dev"), "it has the default retention: {done}");
+    ketcd.start();
+    let copy =
+        format!("meta copy --data {} --etcd {} --timeout 1m", second.path().display(), ketcd.embedded_etcd());
+    assert_contains(&ends_with(1, &copy), &["another adoption"]);
+
     let mut bytes = fs::read(&mixed).unwrap();
     bytes[30] ^= 1;
     fs::write(&mixed, bytes).unwrap();

@@ -141,15 +141,11 @@ impl Move {
 
     /// The lines that the same questions must get from both systems.
     fn state(&self) -> BTreeSet<String> {
-        let commands = [
-            "acl list",
-            "quota list",
-            "user list",
-            "config describe",
-            "config describe --topic state",
-            "group lag idle",
-        ];
+        let commands =
+            ["acl list", "quota list", "user list", "config describe", "config describe --topic state"];
         let mut text = commands.map(|command| self.ketcd(&format!("{command} -o plain"), "")).concat();
+        // The last column is an age.
+        text += self.ketcd("group lag idle -o plain", "").rsplit_once('\t').unwrap().0;
         text += self.ketcd("topic describe bulk", "").split(" partition").next().unwrap();
         text.lines().map(str::to_owned).collect()
     }

@@ -64,7 +64,9 @@ def run():
 
 
 def read(topic):
-    consumer = Consumer({**SETTINGS, "group.id": "none", "enable.auto.commit": False, "enable.partition.eof": True})
+    # Only an empty response shows the end, and the producers go on.
+    consumer = Consumer({**SETTINGS, "group.id": "none", "enable.auto.commit": False, "enable.partition.eof": True,
+                         "fetch.wait.max.ms": 0})
     for partition in range(3):
         consumer.assign([TopicPartition(topic, partition, 0)])
         while not (message := consumer.poll(120)).error():

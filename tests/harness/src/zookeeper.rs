@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
-use zookeeper_client::{Client, SaslOptions};
+use zookeeper_client::Client;
 
 use crate::certificates::Authority;
 use crate::{Ports, Process, TIMEOUT, block_on, directory, peers, repository};
@@ -56,6 +56,7 @@ impl ZooKeeper {
         let port = self.ports.first();
         let plain = format!(
             "dataDir={home}\nclientPort={port}\nclientPortAddress={host}\nadmin.enableServer=false\nforceSync=no\n\
+             DigestAuthenticationProvider.superDigest=super:lK75jTNcA+U9vtVEw5vB51mj/w4=\n\
              authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider\n"
         );
         let tls = format!(
@@ -126,8 +127,9 @@ impl ZooKeeper {
     /// The versions and times of all znodes.
     pub fn state(&self) -> BTreeMap<String, String> {
         block_on(async {
-            let connector = Client::connector().with_sasl(SaslOptions::digest_md5("kafka", "secret"));
-            let client = connector.with_session_timeout(TIMEOUT).connect(&self.address()).await.unwrap();
+            let client =
+                Client::connector().with_session_timeout(TIMEOUT).connect(&self.address()).await.unwrap();
+            client.auth("digest", b"super:secret").await.unwrap();
             let mut state = BTreeMap::new();
             let mut paths = vec!["/kafka".to_owned()];
             while let Some(path) = paths.pop() {

@@ -14,7 +14,7 @@ pods that are not updated yet keep theirs. */ -}}
   "node.id" "{ordinal}"
   "broker.rack" "{zone}"
   "replica.selector.class" "RackAwareReplicaSelector"
-  "auto.replica.rebalance.enable" true
+  "auto.replica.rebalance.enable" (not (.Values.adopt).enabled)
   "log.dirs" "/data/log"
   "listeners" (join "," $listeners)
   "advertised.listeners" (join "," $advertised)

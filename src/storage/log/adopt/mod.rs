@@ -6,9 +6,11 @@
 
 mod convert;
 mod kafka;
+mod old_directory;
 mod source;
 mod target;
 
 pub use kafka::{KafkaMode, only_used_by_kafka};
+pub use old_directory::{ADOPTED_FILE, OldDirectory};
 pub use source::{Depth, SourceDirectory, SourceError, SourceLog};
 pub use target::{Target, is_unfinished, mark_unfinished};

@@ -147,7 +147,12 @@ pub fn check_unused(data: &Path) -> Outcome {
     } else {
         paths.all(|path| UNUSED.iter().any(|name| path.ends_with(name)) || is_unfinished(path))
     };
-    if is_unused { Ok(()) } else { Err(refused("the new directory is not empty")) }
+    if is_unused {
+        return Ok(());
+    }
+
+    old_directories::check_adopted(data, &[])?;
+    Err(refused("the new directory is not empty"))
 }
 
 /// Whether a broker of ketcd has run on this log directory.

@@ -160,7 +160,9 @@ pub async fn join_files(args: &AdoptArgs, data: &Path) -> Outcome {
     message!(
         "Done. Copy the metadata to your etcd: ketcd meta copy --data {data} --etcd ADDRESS --cluster NAME"
     );
-    message!("Then start each broker on its new directory, with that etcd and cluster.name.");
+    message!(
+        "Then start each broker on its new directory, with its old settings, that etcd and cluster.name."
+    );
     Ok(())
 }
 

@@ -93,7 +93,13 @@ impl Plan {
         let data = self.data.display();
         let ids: Vec<i32> = self.brokers().map(BrokerId::get).collect();
         let nodes = i32::try_from(ids.len()).unwrap_or_default();
-        if nodes == 1 {
+        if self.original.system != SourceKind::Ketcd {
+            // `ketcd dev` would delete records by its default retention.
+            let own = if nodes == 1 { "" } else { "/node-ID" };
+            format!(
+                "ketcd meta copy --data {data} --etcd ADDRESS --cluster NAME, then `ketcd broker` with Kafka's retention and security (the same --config and --set), its node.id, and log.dirs={data}{own}"
+            )
+        } else if nodes == 1 {
             format!("ketcd dev --data {data}")
         } else if ids.iter().copied().eq(1..=nodes) {
             format!("ketcd dev --nodes {nodes} --data {data}")

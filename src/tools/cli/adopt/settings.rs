@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::cli::config::{load_options, refuse};
+use crate::cli::config::{load_options, read_properties, refuse};
 use crate::cli::prelude::*;
 use crate::config::compare::{self, Changed, Regression};
 use crate::config::problem::Severity;
@@ -10,6 +10,11 @@ use crate::config::{self, ConfigErrors, Dynamic, LoadOptions, Mode, Problem, Set
 use crate::metadata::backup::Backup;
 use crate::metadata::image::ConfigEntity;
 use crate::migration::replicas::Difference;
+
+/// Kafka 2.8 takes its address from these keys if it has no `listeners`.
+const OLD_ADDRESS_KEYS: [&str; 4] = ["port", "host.name", "advertised.port", "advertised.host.name"];
+/// Kafka 4 has lowered its default.
+const FUTURE_TIMESTAMPS: &str = "log.message.timestamp.after.max.ms";
 
 #[derive(Debug, clap::Args)]
 pub struct SettingsArgs {
@@ -32,7 +37,7 @@ impl SettingsArgs {
     /// Fails if ketcd would keep or protect less. Returns the other differences.
     pub fn check(&self, metadata: &Backup) -> Outcome<Vec<Difference>> {
         let Some(path) = &self.kafka_config else { return Ok(vec![unchecked()]) };
-        let (old, plug_ins) = read_of_kafka(path)?;
+        let (old, left_out) = read_of_kafka(path)?;
         let (new, problems) = config::inspect(&self.of_ketcd());
         refuse_any(problems, |problem| problem.severity == Severity::Error)?;
 
@@ -47,7 +52,11 @@ impl SettingsArgs {
             what: format!("setting {name}"),
             why: format!("{new:?} instead of {old:?}"),
         });
-        Ok(changed.chain(plug_ins).collect())
+        let timestamps = (!new.is_set_by_user(FUTURE_TIMESTAMPS)).then(|| Difference {
+            what: format!("setting {FUTURE_TIMESTAMPS}"),
+            why: "timestamps more than an hour ahead are refused, which Kafka before 4.0 accepts".to_owned(),
+        });
+        Ok(changed.chain(left_out).chain(timestamps).collect())
     }
 }
 
@@ -58,7 +67,7 @@ fn unchecked() -> Difference {
     }
 }
 
-/// Also returns the Java classes that the file names.
+/// Also returns the Java classes and old keys that ketcd ignores.
 fn read_of_kafka(path: &Path) -> Outcome<(Settings, Vec<Difference>)> {
     let mut options = load_options(Mode::Broker, Some(path.to_owned()), Vec::new());
     // Here these variables are settings of ketcd. The exception names a JAAS file.
@@ -67,12 +76,20 @@ fn read_of_kafka(path: &Path) -> Outcome<(Settings, Vec<Difference>)> {
     });
     let (settings, problems) = config::inspect(&options);
 
-    let names = problems.iter().filter_map(|problem| problem.headline.split(' ').next());
-    let plug_ins = names.filter(|name| name.contains(".class")).map(|name| Difference {
-        what: format!("setting {name}"),
-        why: "left out: ketcd runs no Java classes".to_owned(),
+    let is_left_out = |name: &str| {
+        name.ends_with(".class") || name.contains("policy.class") || OLD_ADDRESS_KEYS.contains(&name)
+    };
+    let left_out =
+        read_properties(path, is_left_out)?.into_keys().filter(|name| !settings.is_set_by_user(name));
+    let left_out = left_out.map(|name| {
+        let why = if name.contains("class") {
+            "ketcd runs no Java classes"
+        } else {
+            "set listeners and advertised.listeners instead"
+        };
+        Difference { what: format!("setting {name}"), why: format!("left out: {why}") }
     });
-    let plug_ins = plug_ins.collect();
+    let left_out = left_out.collect();
 
     refuse_any(problems, compare::prevents_comparison)?;
     if !["zookeeper.connect", "process.roles"].iter().any(|key| settings.is_set_by_user(key)) {
@@ -82,7 +99,7 @@ fn read_of_kafka(path: &Path) -> Outcome<(Settings, Vec<Difference>)> {
         .at(path.display())
         .help("add the settings that Kafka got from variables or from --override"));
     }
-    Ok((settings, plug_ins))
+    Ok((settings, left_out))
 }
 
 fn refuse_any(mut problems: Vec<Problem>, matters: fn(&Problem) -> bool) -> Outcome {

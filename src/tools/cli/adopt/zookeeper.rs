@@ -23,8 +23,8 @@ const DEFAULT_PORT: u16 = 2181;
 /// Time limit for a session with one server to begin.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 const SESSION_TIMEOUT_MS: u32 = 60_000;
-/// The position of the session timeout in the first request: after the length, the protocol version and a zxid.
-const TIMEOUT_POSITION: usize = 16;
+/// The position of the session timeout in the first request: after the protocol version and a zxid.
+const TIMEOUT_POSITION: usize = 12;
 const REQUESTS_AT_ONCE: usize = 256;
 
 type Properties = BTreeMap<String, String>;

@@ -115,7 +115,10 @@ pub struct BrokerArgs {
 /// Runs a development broker until a signal stops it.
 pub async fn dev(mut args: DevArgs, web_ui: WebUi) -> Outcome {
     match &args.data {
-        Some(data) => unadopted::check(&[data], None)?,
+        Some(data) => {
+            unadopted::check(&[data], None)?;
+            unadopted::check_current(data, Mode::Dev)?;
+        }
         None if args.ephemeral => {}
         None => unadopted::check_log_dirs(&load_options(Mode::Dev, None, args.set.clone()))?,
     }

@@ -3,13 +3,38 @@
 use std::path::Path;
 
 use crate::cli::prelude::*;
-use crate::config::{self, LoadOptions};
-use crate::log::adopt::{KafkaMode, is_unfinished, only_used_by_kafka};
+use crate::config::{self, LoadOptions, Mode};
+use crate::log::adopt::{ADOPTED_FILE, KafkaMode, OldDirectory, is_unfinished, only_used_by_kafka};
+use crate::metadata::backup;
+use crate::sys::files::read;
 
 pub fn check_log_dirs(options: &LoadOptions) -> Outcome {
     let (settings, _) = config::inspect(options);
     let zookeeper = settings.text("zookeeper.connect");
-    check(&config::log_dirs(&settings), zookeeper.as_deref())
+    let directories = config::log_dirs(&settings);
+    check(&directories, zookeeper.as_deref())?;
+    directories.iter().try_for_each(|directory| check_current(directory, options.mode))
+}
+
+/// Refuses the first start on an adoption that is outdated. Later starts only warn, because both directories have records of their own
+/// by then. So does `ketcd dev`, which may try a copy while Kafka serves again.
+pub fn check_current(directory: &Path, mode: Mode) -> Outcome {
+    // The broker's user may have no access to the old directories.
+    let old = OldDirectory::read_all(directory).ok().flatten().unwrap_or_default();
+    let Some(used) = old.iter().find(|old| old.was_used_again().unwrap_or(false)) else { return Ok(()) };
+
+    let why = format!(
+        "a broker has used {} since it was adopted: it may have records that {} lacks",
+        used.path.display(),
+        directory.display()
+    );
+    if mode == Mode::Dev || read::exists(&directory.join(backup::FILE_NAME)) {
+        message!("warning: {why}");
+        return Ok(());
+    }
+    Err(Error::new(ErrorKind::InvalidConfig, why)
+        .help("adopt it again, with a new directory and an empty etcd")
+        .help(format!("to serve the older state, remove {}", directory.join(ADOPTED_FILE).display())))
 }
 
 pub fn check(directories: &[impl AsRef<Path>], zookeeper: Option<&str>) -> Outcome {
@@ -31,5 +56,6 @@ pub fn check(directories: &[impl AsRef<Path>], zookeeper: Option<&str>) -> Outco
     Err(refused("this is a log directory of Apache Kafka, which is left as it is")
         .at(&names)
         .help(format!("take it over: ketcd adopt {names} --data NEW{option}"))
+        .help("add --kafka-config server.properties, and --part if the cluster has brokers on other machines")
         .help("then start on the new directory, with log.dirs=NEW (docs/migration.md)"))
 }
