@@ -45,9 +45,14 @@ impl ImageCell {
         *self.last_error.lock() = Some(why);
     }
 
+    /// Both copies change under the channel's lock, so whoever has seen an image in one of them finds no older one in the other.
     pub(super) fn publish(&self, image: Arc<ClusterImage>) {
-        self.current.store(Arc::clone(&image));
-        self.sender.send_replace(image);
+        // Freeing the old image can take long, so it outlives the lock.
+        let _old = self.image();
+        self.sender.send_modify(|sent| {
+            self.current.store(Arc::clone(&image));
+            *sent = image;
+        });
     }
 
     /// Waits until the image has reached `revision`, which etcd has confirmed: a watch that does not deliver it is opened again.
@@ -74,5 +79,30 @@ impl ImageCell {
             Ok(_) => Ok(()),
             Err(_) => Err(MetadataError::NotYetVisible { revision, waited: timeout }),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn receivers_are_never_behind_the_current_image() {
+        const LAST: i64 = 20_000;
+        let cell = ImageCell::default();
+        let images = cell.images();
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                for revision in 1..=LAST {
+                    cell.publish(Arc::new(ClusterImage { revision, ..ClusterImage::default() }));
+                }
+            });
+
+            let mut seen = 0;
+            while seen < LAST {
+                seen = cell.image().revision;
+                assert!(images.borrow().revision >= seen);
+            }
+        });
     }
 }
