@@ -102,3 +102,17 @@ fn old_logs_are_removed_only_if_the_new_directory_has_all_and_was_served() {
     new.start();
     assert_eq!(new.run(&["topic", "consume", "t", "--from", "start", "--exit-at-end"]).ok(), "a\nb\n");
 }
+
+#[test]
+fn settings_are_checked_without_directories_or_zookeeper() {
+    let home = directory();
+    let path = home.path().join("server.properties");
+    fs::write(&path, "zookeeper.connect=127.0.0.1:1\nlog.retention.hours=2160\nnum.partitions=6\n").unwrap();
+    let check =
+        |setting| ketcd(&["adopt", "--check", "--kafka-config", path.to_str().unwrap(), "--set", setting]);
+
+    let (code, text) = check("num.partitions=6");
+    assert!(code == 1 && text.contains("set log.retention.ms=7776000000"), "{text}");
+    let (code, text) = check("log.retention.ms=7776000000");
+    assert!(code == 0 && text.contains("setting num.partitions"), "{text}");
+}

@@ -155,6 +155,13 @@ fn comparison_names_what_to_set_before_anything_is_copied() {
         code == 1 && text.contains("segment.bytes") && text.contains("--topic own retention.ms=-1"),
         "{text}"
     );
+
+    std::fs::write(&file, properties(&kafka, &ketcd) + "\nreplication.factor = 2\ntopics = (?!x).*\n")
+        .unwrap();
+    let (_, text) = program::ketcd(&["config", "compare", file.to_str().unwrap()]);
+    for part in ["the target has 1 broker", "topics is not understood", "--topic own"] {
+        assert!(text.contains(part), "{text}");
+    }
 }
 
 #[test]

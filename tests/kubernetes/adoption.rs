@@ -173,9 +173,9 @@ fn volumes_of_strimzi_are_adopted_and_freed() {
     let cluster = &shop.cluster;
     cluster.kubectl("get networkpolicy ketcd-adopt");
 
-    shop.step("adopt.sh rebind", r#"--set-json 'config={"log.retention.hours":1}'"#).unwrap();
+    shop.step("adopt.sh rebind", r"--set 'config.log\.retention\.hours=1'").unwrap();
     until_says("set log.retention.ms=7776000000", || cluster.attempt("logs ketcd-0 -c adopt"));
-    helm(cluster, &format!(r#"{UPGRADE} --set-json config={{"log.retention.ms":7776000000}}"#));
+    helm(cluster, &format!(r"{UPGRADE} --set-string config.log\.retention\.ms=7776000000"));
     cluster.kubectl("delete pods -l app.kubernetes.io/name=ketcd");
     run("deploy/adopt.sh", &["rebind", STRIMZI.namespace, "ketcd"]);
     shop.confirm();
@@ -200,10 +200,26 @@ fn volumes_of_bitnami_are_adopted_and_given_back() {
     let mut shop = Move::start(BITNAMI);
     shop.prepare_and_stop();
     let before = checksums(&shop.kafka[0].log_dir);
-    shop.step("adopt.sh rebind", "").unwrap();
+    let logins = shop.home.path().join("logins.yaml");
+    fs::write(&logins, documented("docs/migration.md", "extraVolumeMounts")).unwrap();
+    shop.step("generic ketcd-logins", "").unwrap();
+    shop.step("adopt.sh rebind", &format!("-f {}", logins.display())).unwrap();
     shop.confirm();
-    assert_eq!(records(&shop.bootstrap()), "a\nb\n");
-    program::run_with(&["topic", "produce", "t", "-b", &shop.bootstrap()], "c\n").ok();
+
+    let user = shop.home.path().join("user1.properties");
+    fs::write(
+        &user,
+        "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username=user1\nsasl.password=PASSWORD",
+    )
+    .unwrap();
+    program::run_with(
+        &["topic", "produce", "t", "-b", &shop.bootstrap(), "--command-config", user.to_str().unwrap()],
+        "c\n",
+    )
+    .ok();
+    let read =
+        shop.cluster.kubectl("exec ketcd-0 -c ketcd -- ketcd topic consume t --from start --exit-at-end");
+    assert_eq!(read.trim(), "a\nb\nc");
 
     shop.step("adopt.sh undo", "").unwrap();
     assert_eq!(checksums(&shop.kafka[0].log_dir), before);

@@ -34,8 +34,9 @@ pub fn script(name: &str, arguments: &[&str]) -> String {
 /// The first block of commands for Kubernetes in a document that contains `part`.
 pub fn documented(page: &str, part: &str) -> String {
     let text = std::fs::read_to_string(page).unwrap();
-    let mut blocks =
-        text.split("```sh kubernetes\n").skip(1).filter_map(|rest| Some(rest.split_once("```")?.0));
+    let mut blocks = text
+        .split("```")
+        .filter_map(|block| block.strip_prefix("sh kubernetes\n").or(block.strip_prefix("yaml\n")));
     blocks.find(|block| block.contains(part)).unwrap_or_else(|| panic!("{page} has no {part}")).to_owned()
 }
 

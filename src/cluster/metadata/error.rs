@@ -122,7 +122,7 @@ pub enum MetadataError {
     #[error(
         "etcd holds cluster {found}, this broker belongs to cluster {expected}. Check etcd.endpoints and cluster.name. If etcd has lost \
          its data, run `ketcd meta restore DIR` with the brokers' first log directories, and for an embedded store with `--data DIR`. \
-         For a new cluster, use empty data directories"
+         After `ketcd adopt`, run `ketcd meta copy`. For a new cluster, use empty data directories"
     )]
     ClusterIdMismatch {
         /// The id on this node's disks.

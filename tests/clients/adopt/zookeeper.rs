@@ -42,7 +42,7 @@ const FILL: [(&str, &str); 13] = [
     ("TopicCommand", "--create --topic payments"),
     (
         "TopicCommand",
-        "--create --topic state --config cleanup.policy=compact --config segment.ms=1 --config min.cleanable.dirty.ratio=0",
+        "--create --topic state --config cleanup.policy=compact --config segment.ms=1 --config min.cleanable.dirty.ratio=0.01",
     ),
     ("TopicCommand", "--create --topic bulk --partitions 1 --config segment.bytes=33554432"),
     (CONFIGS, "--alter --user alice --add-config SCRAM-SHA-512=[password=secret]"),

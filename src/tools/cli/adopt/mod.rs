@@ -43,14 +43,17 @@ With --part, run this on each machine, and then once with the files ketcd-part t
 To serve the data with an etcd of your own: ketcd meta copy --data NEW --etcd http://HOST:2379 --cluster NAME")]
 pub struct AdoptArgs {
     /// Data directories of the stopped brokers; or the files that --part has written
-    #[arg(value_name = "DIR|FILE", required_unless_present_any = ["join", "remove_old"])]
+    #[arg(value_name = "DIR|FILE", required_unless_present_any = ["join", "remove_old", "check"])]
     directories: Vec<PathBuf>,
     /// The new data directory, which must be empty or not exist; for several brokers it gets a directory node-ID for each
-    #[arg(long, value_name = "NEW", required_unless_present = "join")]
+    #[arg(long, value_name = "NEW", required_unless_present_any = ["join", "check"])]
     data: Option<PathBuf>,
     /// Do it; without this option, only the plan is printed
     #[arg(long)]
     yes: bool,
+    /// Only compare the settings with --kafka-config; Kafka may still run
+    #[arg(long, requires = "kafka_config", conflicts_with_all = ["directories", "data", "yes", "part", "wait", "join", "remove_old"])]
+    check: bool,
     /// Take over one broker of a cluster on several machines, and write a file that describes it: ketcd-part
     #[arg(long)]
     part: bool,
@@ -108,6 +111,7 @@ impl AdoptArgs {
 /// Runs the command.
 pub async fn run(args: AdoptArgs) -> Outcome {
     match &args.data {
+        None if args.check => args.settings.print_check(args.output),
         None => in_etcd::join(&args).await,
         Some(data) if args.remove_old => old_directories::remove(data, args.yes),
         Some(data) if args.wait => in_etcd::wait(&args, data).await,

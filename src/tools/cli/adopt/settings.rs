@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use super::summary::with_differences;
 use crate::cli::config::{load_options, read_properties, refuse};
 use crate::cli::prelude::*;
 use crate::config::compare::{self, Changed, Regression};
@@ -34,16 +35,31 @@ impl SettingsArgs {
         load_options(Mode::Broker, self.config.clone(), self.set.clone())
     }
 
+    /// Runs `--check`. It does not know the defaults that were set while Kafka ran, which override both files.
+    pub fn print_check(&self, output: OutputArgs) -> Outcome {
+        let differences = self.compare(&Dynamic::default())?;
+        output.print(&differences, |_| {
+            with_differences(
+                Screen::line("ketcd's settings keep and protect as much as Kafka's"),
+                &differences,
+            )
+        })
+    }
+
     /// Fails if ketcd would keep or protect less. Returns the other differences.
     pub fn check(&self, metadata: &Backup) -> Outcome<Vec<Difference>> {
+        let image = metadata.image();
+        let cluster = image.configs.get(&ConfigEntity::ClusterDefault).map(AsRef::as_ref);
+        self.compare(&Dynamic { broker: None, cluster })
+    }
+
+    fn compare(&self, dynamic: &Dynamic<'_>) -> Outcome<Vec<Difference>> {
         let Some(path) = &self.kafka_config else { return Ok(vec![unchecked()]) };
         let (old, left_out) = read_of_kafka(path)?;
         let (new, problems) = config::inspect(&self.of_ketcd());
         refuse_any(problems, |problem| problem.severity == Severity::Error)?;
 
-        let image = metadata.image();
-        let cluster = image.configs.get(&ConfigEntity::ClusterDefault).map(AsRef::as_ref);
-        let regressions = compare::regressions(&old, &new, &Dynamic { broker: None, cluster });
+        let regressions = compare::regressions(&old, &new, dynamic);
         if !regressions.is_empty() {
             return Err(refusal(regressions).at(path.display()));
         }

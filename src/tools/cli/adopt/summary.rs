@@ -131,12 +131,19 @@ impl Summary {
             count(self.quotas, "quota"),
         ));
 
-        if !self.differences.is_empty() {
-            text = text.and("").and("Differs");
-        }
-        for Difference { what, why } in &self.differences {
-            text.push(format!("  {what}: {why}"));
-        }
-        text
+        with_differences(text, &self.differences)
     }
+}
+
+/// Neighbours with the same reason share a line, so that hundreds of partitions do not hide the other lines.
+pub fn with_differences(mut text: Screen, differences: &[Difference]) -> Screen {
+    if !differences.is_empty() {
+        text = text.and("").and("Differs");
+    }
+    for same in differences.chunk_by(|one, next| one.why == next.why) {
+        let [Difference { why, .. }, ..] = same else { continue };
+        let names: Vec<&str> = same.iter().map(|one| one.what.as_str()).collect();
+        text.push(format!("  {}: {why}", names.join(", ")));
+    }
+    text
 }

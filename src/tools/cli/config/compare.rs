@@ -80,6 +80,7 @@ pub async fn run(args: CompareArgs) -> Outcome {
 
         let mut findings = Findings::default();
         compare_topics(&flow, &topics, &mut target, &mut findings).await?;
+        check_replication_factor(&flow, &mut target, &mut findings).await?;
         compare_brokers(&mut source, &mut target, &mut findings).await;
         findings.into_outcome()?;
 
@@ -195,6 +196,23 @@ async fn try_creation(
         is_hidden: row.is_sensitive,
     });
     Ok(values.collect())
+}
+
+async fn check_replication_factor(flow: &Flow, target: &mut Cluster, findings: &mut Findings) -> Outcome {
+    let brokers = target.brokers().await?.len();
+    if usize::try_from(flow.replication_factor).is_ok_and(|wanted| wanted > brokers) {
+        let what = format!(
+            "replication.factor is {}, but the target has {}",
+            flow.replication_factor,
+            count(brokers, "broker")
+        );
+        findings.add(
+            "new topics",
+            what,
+            format!("start more brokers, or set replication.factor = {brokers}"),
+        );
+    }
+    Ok(())
 }
 
 /// MirrorMaker's users need no permission for this, so a failure is only a warning.

@@ -22,6 +22,7 @@ pub struct Flow {
     pub target: ClientSecurityArgs,
     /// What the names of topics begin with in the target.
     pub prefix: String,
+    pub replication_factor: i16,
     topics: RegexSet,
     excluded_topics: RegexSet,
     excluded_keys: RegexSet,
@@ -51,9 +52,15 @@ impl Flow {
         let own = overridden(file, &[format!("{source}->{target}.")]);
         let get = |key: &str, default: &'static str| own.get(key).map_or(default, String::as_str);
         let patterns = |key: &str, default| {
-            let whole = get(key, default).split(',').map(|pattern| format!("^(?:{})$", pattern.trim()));
-            RegexSet::new(whole).map_err(|error| Error::invalid(format!("{key}: {error}")))
+            // Java has more syntax, such as look-ahead.
+            whole_names(get(key, default)).unwrap_or_else(|_| {
+                message!("warning: a pattern of {key} is not understood, so the comparison takes the default: {default}");
+                whole_names(default).expect("the defaults are valid")
+            })
         };
+        let replication_factor = get("replication.factor", "2").trim().parse();
+        let replication_factor =
+            replication_factor.map_err(|error| Error::invalid(format!("replication.factor: {error}")))?;
         let client = |alias: &str| {
             ClientSecurityArgs::of_settings(overridden(
                 file,
@@ -70,9 +77,10 @@ impl Flow {
             } else {
                 [source, get("replication.policy.separator", ".")].concat()
             },
-            topics: patterns("topics", ".*")?,
-            excluded_topics: patterns("topics.exclude", EXCLUDED_TOPICS)?,
-            excluded_keys: patterns("config.properties.exclude", EXCLUDED_KEYS)?,
+            topics: patterns("topics", ".*"),
+            replication_factor,
+            excluded_topics: patterns("topics.exclude", EXCLUDED_TOPICS),
+            excluded_keys: patterns("config.properties.exclude", EXCLUDED_KEYS),
         })
     }
 
@@ -83,6 +91,10 @@ impl Flow {
     pub fn copies_key(&self, name: &str) -> bool {
         !self.excluded_keys.is_match(name)
     }
+}
+
+fn whole_names(patterns: &str) -> Result<RegexSet, regex::Error> {
+    RegexSet::new(patterns.split(',').map(|pattern| format!("^(?:{})$", pattern.trim())))
 }
 
 /// The file's values, of which those with a prefix replace the general ones.
