@@ -5,11 +5,13 @@
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help run build dist image image-sources deny apt-locks release release-program release-images release-chart release-checksums test smoke smoke-peers test-all release-check packages actionlint lint unit properties fuzz fuzz-smoke metadata broker process tiered browser clients groups-long sim sim-transactions sim-tiering sim-bugs cluster chaos links operators bank torture steps hostile scale real-size instructions applications kubernetes arm upgrades record-release seeded peers bench bench-failover bench-peers bench-topics bench-tiered bench-instructions clean build-needs etcd
+.PHONY: help run build dist static portable macos image image-sources deny apt-locks release release-program release-images release-chart release-checksums test smoke smoke-peers test-all release-check packages actionlint lint unit properties fuzz fuzz-smoke metadata broker process tiered browser clients groups-long sim sim-transactions sim-tiering sim-bugs cluster chaos links operators bank torture steps hostile scale real-size instructions applications kubernetes arm upgrades record-release seeded peers bench bench-failover bench-peers bench-topics bench-tiered bench-instructions clean build-needs etcd
 
 CARGO ?= cargo
 SETUP := tests/setup
 RELEASED := $(notdir $(wildcard tests/released/versions/*))
+TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
+HOST_TUPLE = $(shell rustc --print host-tuple)
 RUN_ARGS ?=
 TEST := $(SETUP)/test.sh
 NEW_SEED := export KETCD_SEED=$${KETCD_SEED:-$$RANDOM$$RANDOM}; echo "KETCD_SEED=$$KETCD_SEED"
@@ -33,6 +35,11 @@ build: build-needs ## Build target/release/ketcd
 dist: build-needs
 	$(CARGO) build --profile dist --locked
 
+# Build target/static/ketcd as `dist` does, with the C library in it. With --target, the flag does not reach the compiler's plug-ins.
+static: build-needs
+	RUSTFLAGS="-C target-feature=+crt-static" $(CARGO) build --profile dist --locked --target $(HOST_TUPLE)
+	install -D $(TARGET_DIR)/$(HOST_TUPLE)/dist/ketcd $(TARGET_DIR)/static/ketcd
+
 # Build both images from source, with Docker or buildah, and run the README's first commands against each.
 image:
 	@tests/image/run.sh
@@ -41,11 +48,15 @@ image:
 packages: build-needs
 	@tests/packages/run.sh $(INSTALL_ARGS)
 
-# Write program, images, chart and checksums to target/artifacts.
+# Write archive, wheel, images, chart and checksums to target/artifacts.
 release: release-program release-images release-chart release-checksums
 
-release-program release-images: release-%: dist
-	deploy/release.sh $*
+release-program: static
+	deploy/release.sh program
+	@tests/packages/artifacts.sh $(TARGET_DIR)/artifacts
+
+release-images: static
+	deploy/release.sh images
 
 release-chart release-checksums: release-%:
 	deploy/release.sh $*
@@ -63,7 +74,7 @@ test-all: build-needs ## Run the lints and all tests, with all clients and serve
 	@$(SETUP)/beside-lints.sh make --keep-going etcd peers test ALSO=long image-sources apt-locks
 
 release-check: ## Run all that a release must pass, but not again what has passed on this commit (takes hours)
-	@$(SETUP)/release-check.sh test-all seeded upgrades links chaos operators kubernetes packages image release
+	@$(SETUP)/release-check.sh test-all seeded upgrades links chaos operators kubernetes portable macos packages image release
 
 unit: build-needs ## Run the unit tests; CRATE=storage compiles only those of one crate, and ONLY=text runs those with that text in their name
 ifeq ($(CRATE)$(ONLY),)
@@ -115,7 +126,7 @@ deny:
 
 # Test that the image's build gets each file that the last `make test` has read for the program, and no local data.
 image-sources:
-	@tests/image/sources.sh "$${CARGO_TARGET_DIR:-target}/debug"
+	@tests/image/sources.sh "$(TARGET_DIR)/debug"
 	@tests/image/omissions.sh
 
 # Test that the set-up waits for each of apt's locks.
@@ -251,7 +262,17 @@ kubernetes: build etcd
 arm: build-needs
 	@$(SETUP)/arm.sh
 	CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc $(CARGO) build --release --locked --target aarch64-unknown-linux-gnu
-	@tests/arm/run.sh "$${CARGO_TARGET_DIR:-target}/aarch64-unknown-linux-gnu/release/ketcd"
+	@tests/arm/run.sh "$(TARGET_DIR)/aarch64-unknown-linux-gnu/release/ketcd"
+
+# Run `make test` with the code for macOS in the place of the calls of Linux, and then a broker and a cluster without /proc.
+portable: build-needs
+	@KETCD_TEST_FEATURES=portable $(MAKE) test
+	unshare --map-root-user --mount sh -c 'mount -t tmpfs none /proc && mkdir /proc/self && ln -s "$$0" /proc/self/exe && tests/packages/try.sh "$$0"' \
+		$(abspath $(TARGET_DIR)/debug/ketcd)
+
+# Link the program for macOS on Arm. It is not run.
+macos: build-needs
+	@tests/macos/link.sh
 
 # Test a rolling upgrade from each released version (or EARLIER=commit) to this one, back, and again, under load.
 upgrades: build-needs etcd

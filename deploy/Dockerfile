@@ -30,10 +30,12 @@ RUN test -s /etc/ssl/certs/ca-certificates.crt \
  || { apt-get update && apt-get install -y --no-install-recommends ca-certificates; }
 
 FROM ${DEBIAN} AS kafka
-# etcd runs in the place of KRaft controllers. Health checks call nc.
+# etcd runs in the place of KRaft controllers. Health checks call nc. Scripts for Kafka's images expect that sh is bash: dash drops variables
+# with a dash in their name, and runs `check &>/dev/null` in the background.
 # hadolint ignore=DL3008
 RUN apt-get update \
  && apt-get install -y --no-install-recommends etcd-server netcat-openbsd \
+ && ln -sf bash /bin/sh \
  && rm -rf /var/lib/apt/lists/*
 COPY --from=authorities /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=program /ketcd /usr/bin/ketcd
@@ -57,7 +59,7 @@ FROM ${DEBIAN} AS files
 SHELL ["/bin/bash", "-o", "pipefail", "-c"]
 COPY --from=program /ketcd /files/usr/bin/ketcd
 RUN mkdir -p /files/etc /files/data /files/tmp \
- && ldd /files/usr/bin/ketcd | grep -o '/[^ ]*' | while read -r library; do cp --parents -L "$library" /files; done \
+ && ldd /files/usr/bin/ketcd | sed -n 's,^[^/]*\(/[^ ]*\).*,\1,p' | while read -r library; do cp --parents -L "$library" /files; done \
  && cp -L --parents /lib/*-linux-gnu/libnss_dns.so.2 /lib/*-linux-gnu/libnss_files.so.2 /lib/*-linux-gnu/libresolv.so.2 /files \
  && printf 'ketcd:x:65532:65532::/data:/none\n' > /files/etc/passwd \
  && printf 'hosts: files dns\n' > /files/etc/nsswitch.conf \

@@ -12,9 +12,37 @@ platform=linux-$(uname -m)
 # The same files give the same archive.
 archive() { tar -c --sort=name --owner=0 --group=0 --numeric-owner --mtime=@0 "${@:2}" | gzip -n >"$artifacts/$1"; }
 
+# pip puts the files of the folder `scripts` on the PATH. A static program runs beside any C library, so it has the tags of both.
+wheel() {
+    local root=$target/wheel
+    local metadata=$root/ketcd-$version.dist-info
+    /usr/bin/python3 -c 'import wheel' 2>/dev/null || apt_install python3-wheel || die "the wheel needs the package python3-wheel"
+    rm -rf "$root"
+    install -D -t "$root/ketcd-$version.data/scripts" "$target/static/ketcd"
+    install -D -m 644 -t "$metadata" LICENSE "$target/static/LICENSE.glibc"
+
+    cat - README.md >"$metadata/METADATA" <<END
+Metadata-Version: 2.1
+Name: ketcd
+Version: $version
+Summary: $(sed -n 's/^description = "\(.*\)"/\1/p' Cargo.toml)
+License: Apache-2.0
+Description-Content-Type: text/markdown
+
+END
+    cat >"$metadata/WHEEL" <<END
+Wheel-Version: 1.0
+Generator: ketcd
+Root-Is-Purelib: false
+Tag: py3-none-manylinux_2_17_$(uname -m)
+Tag: py3-none-musllinux_1_1_$(uname -m)
+END
+    SOURCE_DATE_EPOCH=315532800 /usr/bin/python3 -m wheel pack --dest-dir "$artifacts" "$root"
+}
+
 image() {
     local name=$1 file=$artifacts/$1-image-$version-$platform.tar
-    buildah build --quiet --build-context program="$target/dist" --build-arg DEBIAN="${DEBIAN:-docker.io/library/debian:12-slim}" --file deploy/Dockerfile \
+    buildah build --quiet --build-context program="$target/static" --build-arg DEBIAN="${DEBIAN:-docker.io/library/debian:12-slim}" --file deploy/Dockerfile \
         --tag "$name:$version" "${@:2}" .
     rm -f "$file"
     buildah push --quiet "$name:$version" "docker-archive:$file:docker.io/library/$name:$version"
@@ -24,7 +52,12 @@ image() {
 [ "${TAG:-v$version}" = "v$version" ] || die "the tag is $TAG, but Cargo.toml has version $version"
 mkdir -p "$artifacts"
 case ${1:-} in
-    program) archive "ketcd-$version-$platform.tar.gz" LICENSE README.md -C "$target/dist" ketcd ;;
+    program)
+        # The program contains glibc, whose licence must come with it.
+        cat /usr/share/doc/libc6/copyright /usr/share/common-licenses/LGPL-2.1 >"$target/static/LICENSE.glibc"
+        archive "ketcd-$version-$platform.tar.gz" LICENSE README.md -C "$target/static" ketcd LICENSE.glibc
+        wheel
+        ;;
     images)
         has buildah || apt_install buildah || die "the images need buildah"
         # This needs no container runtime, and so also works within a container.

@@ -1,4 +1,4 @@
-# Builds the files of a release, if all tests pass. Each step is a target that also runs on a developer's machine: `make release`.
+# Builds the files of a release and attaches them to it, if all tests pass. Each build is a target that also runs on a developer's machine: `make release`.
 name: release
 on:
   push:
@@ -16,7 +16,7 @@ jobs:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
-    # The Debian of the images, so that the program runs with their C library. buildah needs the privileges.
+    # buildah and the tests of the program need the privileges.
     container:
       image: rust:1.95-bookworm
       options: --privileged
@@ -32,6 +32,8 @@ jobs:
           path: target/artifacts
   collect:
     needs: build
+    permissions:
+      contents: write
     runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@v4
@@ -41,7 +43,9 @@ jobs:
           merge-multiple: true
           path: target/artifacts
       - run: make release-chart release-checksums
-      - uses: actions/upload-artifact@v4
-        with:
-          name: ketcd-${{ github.ref_name }}
-          path: target/artifacts
+      - name: Attach the files to the release
+        env:
+          GH_TOKEN: ${{ github.token }}
+        run: |
+          gh release view "$TAG" || gh release create "$TAG" --verify-tag --title "ketcd $TAG" --notes "See docs/upgrades.md before you upgrade."
+          gh release upload "$TAG" --clobber target/artifacts/*

@@ -60,3 +60,13 @@ jobs:
         run: .ci/run
       - if: env.SCOPE == 'all'
         run: make test-all
+  # The test programs need Linux, so this tries only the program itself.
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - run: brew install protobuf && rustup default 1.95
+      - uses: Swatinem/rust-cache@v2
+      - run: cargo build --locked
+      - run: tests/packages/try.sh target/debug/ketcd

@@ -8,6 +8,7 @@ mod client_files;
 mod commands;
 mod concurrent_writes;
 mod configuration;
+mod dev;
 mod dynamic_config;
 mod errors;
 mod escapes;

@@ -42,8 +42,50 @@ kafka-topics --delete --topic a.*
 kafka-topics --list --exclude-internal
 kafka-cluster cluster-id";
 
+/// Kafka's tools print the lines of these in the order of hash tables.
+const UNORDERED_LINES: &str = "\
+kafka-topics --create --topic t
+kafka-configs --alter --entity-type topics --entity-name t --add-config retention.ms=60000,cleanup.policy=[compact,delete],segment.ms=7777
+kafka-configs --alter --topic=t --delete-config segment.ms
+kafka-configs --alter --topic t --add-config cleanup.policy=compact,delete
+kafka-configs --alter --topic t --add-config unknown=1
+kafka-configs --alter --topic missing --add-config retention.ms=1
+kafka-configs --alter --entity-type topics --add-config retention.ms=1
+kafka-configs --describe --entity-type topics
+kafka-configs --describe --topic t --all
+kafka-configs --alter --entity-type brokers --entity-default --add-config log.retention.ms=5000
+kafka-configs --alter --broker 0 --add-config log.retention.ms=6000
+kafka-configs --describe --entity-type brokers
+kafka-configs --alter --group g --add-config share.auto.offset.reset=earliest
+kafka-configs --describe --group g
+kafka-configs --alter --user a --add-config SCRAM-SHA-256=[iterations=8192,password=one]
+kafka-configs --alter --user a --add-config SCRAM-SHA-512=[password=two]
+kafka-configs --alter --user a --add-config SCRAM-SHA-512=[password=two],producer_byte_rate=1
+kafka-configs --alter --user a --add-config producer_byte_rate=1024
+kafka-configs --alter --user-defaults --add-config request_percentage=12.5
+kafka-configs --alter --entity-type users --entity-default --entity-type clients --entity-name c --add-config consumer_byte_rate=5
+kafka-configs --alter --ip 127.0.0.9 --add-config connection_creation_rate=9
+kafka-configs --describe --entity-type users
+kafka-configs --describe --entity-type users --entity-type clients
+kafka-configs --describe --entity-type ips
+kafka-configs --alter --user a --delete-config SCRAM-SHA-256
+kafka-configs --describe --user a
+kafka-acls --add --allow-principal User:a --allow-principal User:b --operation Read --operation DescribeConfigs --topic t
+kafka-acls --add --deny-principal User:c --deny-host 127.0.0.9 --topic t --resource-pattern-type PREFIXED
+kafka-acls --add --allow-principal User:d --producer --idempotent --consumer --topic u --group g --transactional-id x
+kafka-acls --add --allow-principal User:e --operation Alter --cluster
+kafka-acls --list
+kafka-acls --list --topic t
+kafka-acls --list --principal User:a
+kafka-acls --remove --force --allow-principal User:a --operation Read --topic t
+kafka-acls --remove --force --topic u
+kafka-acls --add --allow-principal User:a --consumer --topic t
+kafka-acls --list";
+
 fn class_of(script: &str) -> String {
     let class = match script {
+        "kafka-configs" => return "kafka.admin.ConfigCommand".to_owned(),
+        "kafka-acls" => "AclCommand",
         "kafka-topics" => "TopicCommand",
         "kafka-console-producer" => "ConsoleProducer",
         "kafka-console-consumer" => "consumer.ConsoleConsumer",
@@ -75,6 +117,13 @@ impl Answer {
         };
         Self { code, lines: stdout.lines().filter(|line| !is_noise(line)).map(without_id).collect() }
     }
+
+    fn sorted(self) -> Self {
+        let mut lines: Vec<String> = self.lines.iter().map(|line| line.trim().to_owned()).collect();
+        lines.retain(|line| !line.is_empty());
+        lines.sort();
+        Self { lines, ..self }
+    }
 }
 
 fn of_kafka(tools: &Tools, line: &str) -> Answer {
@@ -90,15 +139,27 @@ fn of_ketcd(broker: &Broker, line: &str) -> Answer {
     Answer::new(output.code.into(), &output.stdout)
 }
 
-#[test]
-fn command_lines_give_what_kafkas_tools_give() {
-    let [for_kafka, for_ketcd] =
-        [(); 2].map(|()| Broker::start_ephemeral(&["--set", "cluster.id=4L6g3nShT-eMCtK--X86sw"]));
+fn assert_same_answers(lines: &str, options: &[&str], normalize: fn(Answer) -> Answer) {
+    let [for_kafka, for_ketcd] = [(); 2].map(|()| Broker::start_ephemeral(options));
     let Some(tools) = Tools::on(for_kafka.bootstrap()) else { return };
 
-    let answers = LINES.lines().map(|line| (line, of_kafka(&tools, line), of_ketcd(&for_ketcd, line)));
+    let answers = lines
+        .lines()
+        .map(|line| (line, normalize(of_kafka(&tools, line)), normalize(of_ketcd(&for_ketcd, line))));
     let different: Vec<_> = answers.filter(|(_, kafka, ketcd)| kafka != ketcd).collect();
     assert!(different.is_empty(), "{different:#?}");
+}
+
+#[test]
+fn command_lines_give_what_kafkas_tools_give() {
+    assert_same_answers(LINES, &["--set", "cluster.id=4L6g3nShT-eMCtK--X86sw"], |answer| answer);
+}
+
+#[test]
+fn settings_and_acls_change_as_with_kafkas_tools() {
+    let options =
+        ["--set", "authorizer.class.name=StandardAuthorizer", "--set", "super.users=User:ANONYMOUS"];
+    assert_same_answers(UNORDERED_LINES, &options, Answer::sorted);
 }
 
 #[test]

@@ -254,3 +254,62 @@ fn broker_of_bitnami_finds_its_mounted_certificates_and_asks_clients_for_theirs(
         .ok(&format!("{list} -X ssl.keystore.location=keytool.p12 -X ssl.keystore.password=store-secret"));
     services.fails(list, 1, "CertificateRequired");
 }
+
+#[test]
+fn variable_with_dashes_reaches_the_broker_and_each_mechanism_gets_its_own_password() {
+    let variables = "KAFKA_LISTENERS=PLAINTEXT://:9092,IN://:9094 KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=PLAINTEXT:PLAINTEXT,IN:SASL_PLAINTEXT \
+        KAFKA_INTER_BROKER_LISTENER_NAME=IN KAFKA_SASL_ENABLED_MECHANISMS=SCRAM-SHA-256,SCRAM-SHA-512 \
+        KAFKA_SASL_MECHANISM_INTER_BROKER_PROTOCOL=SCRAM-SHA-512";
+    let Some(mut services) = start(variables) else { return };
+    services.ok("env 'KAFKA_LISTENER_NAME_IN_SCRAM-SHA-512_SASL_JAAS_CONFIG=ScramLoginModule required username=a password=two;' /etc/confluent/docker/run &");
+
+    services.ok("kafka-configs --bootstrap-server=:9092 --alter --user a --add-config 'SCRAM-SHA-256=[password=o,ne],SCRAM-SHA-512=[password=two]'");
+    let login = "ketcd topic list -b localhost:9094 -X security.protocol=SASL_PLAINTEXT -X sasl.username=a";
+    services.ok(&format!("{login} -X sasl.mechanism=SCRAM-SHA-256 -X sasl.password=o,ne"));
+    services.ok(&format!("{login} -X sasl.mechanism=SCRAM-SHA-512 -X sasl.password=two"));
+}
+
+#[test]
+fn broker_of_bitnami_without_listeners_advertises_its_host_name() {
+    let Some(mut services) = start("KAFKA_CFG_ZOOKEEPER_CONNECT=zookeeper:2181") else { return };
+    services.exec("/etc/kafka/docker/run &", "Kafka Server started");
+    services.ok("ketcd cluster brokers | grep container:9092");
+}
+
+#[test]
+fn errors_name_the_variables_of_bitnami_that_lack_a_password() {
+    let Some(mut services) = start("KAFKA_CFG_LISTENERS=SASL_PLAINTEXT://:9092") else { return };
+    for (variables, cause) in [
+        ("", "no default password"),
+        (
+            "KAFKA_CFG_SASL_ENABLED_MECHANISMS=PLAIN KAFKA_CFG_SASL_MECHANISM_INTER_BROKER_PROTOCOL=PLAIN",
+            "no default password",
+        ),
+        (
+            "KAFKA_CLIENT_USERS=a,b KAFKA_CLIENT_PASSWORDS=one",
+            "KAFKA_CLIENT_PASSWORDS has 1 password for 2 users",
+        ),
+        ("KAFKA_INTER_BROKER_PASSWORD=o,ne", "KAFKA_INTER_BROKER_PASSWORD has 2 passwords for 1 user"),
+    ] {
+        services.fails(&format!("{variables} /etc/kafka/docker/run"), 78, cause);
+    }
+}
+
+#[test]
+fn voters_create_a_login_for_their_etcd_and_one_without_its_volume_joins_with_it() {
+    let login = "KETCD_ETCD_USER=root KETCD_ETCD_PASSWORD=secret KETCD_ETCD_LOGIN_CREATE=true";
+    let Some(mut services) = start(&format!("{THREE_VOTERS} {login}")) else { return };
+    services.ok("up 1; up 2; up 3; cub kafka-ready -b kafka1:9092 3 120");
+    services.ok("crash 3 && rm -r /data3 && up 3 && cub kafka-ready -b kafka3:9092 3 120");
+}
+
+#[test]
+fn web_ui_is_closed_until_the_printed_variable_is_set() {
+    let Some(mut services) = start("") else { return };
+    let request = r#"bash -c "exec 3<>/dev/tcp/kafka1/9192 && printf 'GET / HTTP/1.0\r\n\r\n' >&3 && grep '200 OK' <&3""#;
+    services.exec("env -u KETCD_ADMIN_LISTEN /etc/kafka/docker/run &", "KETCD_ADMIN_LISTEN=:9192 opens it");
+    services.fails(request, 1, "Connection refused");
+
+    services.ok("kill $! && wait $!; KETCD_ADMIN_LISTEN=:9192 /etc/kafka/docker/run &");
+    services.ok(&format!("cub kafka-ready -b localhost:9092 1 120 && {request}"));
+}

@@ -45,7 +45,13 @@ fn commands_succeed() {
 /// Folders with the programs that the pages use besides ketcd, or why one is missing.
 fn programs() -> Result<Vec<PathBuf>, String> {
     let etcd = Release::Current.etcd()?;
-    for (installed, script) in [("python/bin/python", "python.sh"), ("kafka/lib", "kafka.sh")] {
+    for (installed, script) in [
+        ("python/bin/python", "python.sh"),
+        ("kafka/lib", "kafka.sh"),
+        ("java/lib", "java.sh"),
+        ("go/agent", "go.sh"),
+        ("node/node_modules", "node.sh"),
+    ] {
         let installed = peers().join(installed);
         if !installed.exists() {
             return Err(format!("{} is not there: run tests/setup/{script}", installed.display()));

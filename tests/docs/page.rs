@@ -84,7 +84,9 @@ fn purpose(info: &str) -> Option<BlockAction> {
         ("sh", marks) if marks.iter().all(|mark| ["stopped", "server"].contains(mark)) => {
             Some(BlockAction::Run { stopped: marks.contains(&"stopped"), server: marks.contains(&"server") })
         }
-        ("properties" | "yaml", [file]) => Some(BlockAction::File((*file).to_owned())),
+        ("properties" | "yaml" | "python" | "java" | "go" | "js" | "rust", [file]) => {
+            Some(BlockAction::File((*file).to_owned()))
+        }
         ("python", []) => Some(BlockAction::Python),
         ("yaml" | "java" | "text", []) => Some(BlockAction::Show),
         _ => None,

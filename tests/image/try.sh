@@ -70,3 +70,6 @@ for check in {/opt/kafka/bin/kafka-topics.sh,/opt/bitnami/kafka/bin/kafka-topics
     $client sh -c "ETCD_UNSUPPORTED_ARCH=arm64 $check" >printed 2>&1 || fail "$check: $(cat printed)"
 done
 echo "ok: $image runs the health checks of Compose files"
+
+# shellcheck disable=SC2016
+$client env A-B=1 /bin/sh -c '! false &>/dev/null && env | grep -qx A-B=1 && [ -n "$BASH" ]' || fail "sh is not bash"

@@ -1,8 +1,11 @@
 #!/usr/bin/env bash
 # Installs the build dependencies besides the Rust toolchain: protoc and Google's .proto files (for etcd's API).
 . "$(dirname "$0")/lib.sh"
-[ "$(uname -s)" = Linux ] || die "ketcd needs Linux: on another system, build and run it in a container"
 has cargo || die "cargo not found: install a Rust toolchain first (rustup, version 1.95 or newer)"
+if [ "$(uname -s)" = Darwin ]; then
+    has protoc || die "the build needs protoc: brew install protobuf"
+    exit 0
+fi
 
 missing=()
 has protoc || missing+=(protobuf-compiler)

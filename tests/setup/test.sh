@@ -41,6 +41,7 @@ build() {
     local targets=(--lib --test integration --test request_guard)
     [ "$wanted" = " short " ] || targets+=(--test system)
     [[ ! $wanted =~ \ (long|fuzz)\  ]] || targets+=(--test fuzz)
+    [ -z "${KETCD_TEST_FEATURES:-}" ] || targets+=(--features "$KETCD_TEST_FEATURES")
     "${CARGO:-cargo}" test --locked --no-run --message-format json-render-diagnostics "${targets[@]}" |
         sed -n 's/.*"executable":"\([^"]*\/deps\/[^"]*\)".*/\1/p'
 }

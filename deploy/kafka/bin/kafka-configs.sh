@@ -1,1 +1,1 @@
-kafka-configs
+kafka-tool

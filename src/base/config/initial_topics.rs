@@ -21,7 +21,7 @@ pub(super) fn read(settings: &Settings, problems: &mut Vec<Problem>) -> Vec<Init
     let origin = settings.origin(KEY);
     // This is only a warning, because Kafka's images start with any value of this variable.
     let is_of_kafka = matches!(&origin, Origin::Env { name } if name.starts_with("KAFKA_"));
-    parse(&settings.text(KEY).unwrap_or_default()).unwrap_or_else(|why| {
+    InitialTopic::parse_list(&settings.text(KEY).unwrap_or_default()).unwrap_or_else(|why| {
         let problem = Problem::error_if(!is_of_kafka, format!("{KEY} {why}"))
             .at(&origin)
             .detail("none of its topics is created");
@@ -30,19 +30,22 @@ pub(super) fn read(settings: &Settings, problems: &mut Vec<Problem>) -> Vec<Init
     })
 }
 
-fn parse(text: &str) -> Result<Vec<InitialTopic>, String> {
-    let mut topics: Vec<InitialTopic> = Vec::new();
-    // No topic name contains these characters, so the image's variable for the separator is not needed.
-    for entry in text
-        .split(|letter: char| ",;|".contains(letter) || letter.is_whitespace())
-        .filter(|entry| !entry.is_empty())
-    {
-        match topics.last_mut().and_then(|topic| topic.cleanup_policy.as_mut()) {
-            Some(policy) if POLICIES.contains(&entry) => *policy = format!("{policy},{entry}"),
-            _ => topics.push(topic(entry).map_err(|why| format!("has {entry:?}: {why}"))?),
+impl InitialTopic {
+    /// The error continues a sentence that begins with the name of the list.
+    pub fn parse_list(text: &str) -> Result<Vec<Self>, String> {
+        let mut topics: Vec<Self> = Vec::new();
+        // No topic name contains these characters, so the image's variable for the separator is not needed.
+        for entry in text
+            .split(|letter: char| ",;|".contains(letter) || letter.is_whitespace())
+            .filter(|entry| !entry.is_empty())
+        {
+            match topics.last_mut().and_then(|topic| topic.cleanup_policy.as_mut()) {
+                Some(policy) if POLICIES.contains(&entry) => *policy = format!("{policy},{entry}"),
+                _ => topics.push(topic(entry).map_err(|why| format!("has {entry:?}: {why}"))?),
+            }
         }
+        Ok(topics)
     }
-    Ok(topics)
 }
 
 fn topic(entry: &str) -> Result<InitialTopic, String> {
@@ -71,7 +74,7 @@ mod tests {
 
     #[test]
     fn fields_after_the_name_are_optional_and_a_policy_may_have_two_words() {
-        let topics = parse("orders:6:1, state:1::compact,delete\nplain;").unwrap();
+        let topics = InitialTopic::parse_list("orders:6:1, state:1::compact,delete\nplain;").unwrap();
         let fields: Vec<_> = topics
             .iter()
             .map(|it| (it.name.as_str(), it.partitions, it.replicas, it.cleanup_policy.as_deref()))
@@ -89,7 +92,10 @@ mod tests {
     #[test]
     fn wrong_entry_is_named() {
         for wrong in ["a:six", "a:0", "a:1:1:shrink", "a/b", ":1", "a:1:1:compact:x"] {
-            assert!(parse(&format!("good,{wrong}")).unwrap_err().contains(wrong), "{wrong}");
+            assert!(
+                InitialTopic::parse_list(&format!("good,{wrong}")).unwrap_err().contains(wrong),
+                "{wrong}"
+            );
         }
     }
 }

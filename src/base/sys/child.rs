@@ -1,5 +1,4 @@
 //! Child processes that end with this process.
-#![allow(unsafe_code)]
 
 use std::ffi::OsStr;
 use std::fs::OpenOptions;
@@ -8,14 +7,15 @@ use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use rustix::process::{Pid, Signal, getpid, getppid, kill_process, set_parent_process_death_signal};
+use rustix::process::{Pid, Signal, kill_process};
 
-/// A child process. The kernel sends it SIGTERM when the thread that started it ends, for any reason. It has its own process group,
-/// so that Ctrl-C in a terminal reaches only its parent.
+use super::os::ParentDeathSignal;
+
+/// A child process. It gets SIGTERM when this process ends, for any reason. On Linux the end of the thread that started it is enough.
 #[derive(Debug)]
 pub struct Child {
     process: std::process::Child,
-    pid: Pid,
+    death_signal: ParentDeathSignal,
 }
 
 /// How a process ended.
@@ -24,6 +24,16 @@ pub enum Ended {
     /// With this exit code.
     Code(i32),
     Signal(i32),
+}
+
+impl Ended {
+    /// The exit code that a shell reports.
+    pub const fn code_in_shell(self) -> i32 {
+        match self {
+            Self::Code(code) => code,
+            Self::Signal(signal) => 128 + signal,
+        }
+    }
 }
 
 impl From<std::process::ExitStatus> for Ended {
@@ -61,22 +71,16 @@ impl Child {
         Self::spawn(command)
     }
 
-    /// Starts a command, without input.
+    /// Starts a command without input. It has its own process group, so that Ctrl-C in a terminal reaches only its parent.
     pub fn spawn(mut command: Command) -> io::Result<Self> {
         command.stdin(Stdio::null()).process_group(0);
-        let parent = getpid();
-        let before_exec = move || {
-            set_parent_process_death_signal(Some(Signal::TERM))?;
-            // The parent may have ended before the line above.
-            if getppid() == Some(parent) { Ok(()) } else { Err(io::ErrorKind::BrokenPipe.into()) }
-        };
-        // SAFETY: between fork and exec only two system calls are made; nothing is allocated and no lock is taken.
-        unsafe {
-            command.pre_exec(before_exec);
-        }
-        let process = command.spawn()?;
-        let pid = Pid::from_child(&process);
-        Ok(Self { process, pid })
+        Self::spawn_in_foreground(command)
+    }
+
+    /// Starts a command that shares the input and the terminal of this process.
+    pub fn spawn_in_foreground(command: Command) -> io::Result<Self> {
+        let (process, death_signal) = ParentDeathSignal::spawn(command)?;
+        Ok(Self { process, death_signal })
     }
 
     /// Its process id.
@@ -86,7 +90,11 @@ impl Child {
 
     /// How it ended; `None` while it runs.
     pub fn ended(&mut self) -> io::Result<Option<Ended>> {
-        Ok(self.process.try_wait()?.map(Ended::from))
+        let status = self.process.try_wait()?;
+        if status.is_some() {
+            self.death_signal.cancel();
+        }
+        Ok(status.map(Ended::from))
     }
 
     /// Sends SIGTERM, if it runs.
@@ -99,10 +107,10 @@ impl Child {
         self.signal(Signal::KILL);
     }
 
-    fn signal(&mut self, signal: Signal) {
+    pub fn signal(&mut self, signal: Signal) {
         // The process was not reaped yet, so the process id is still valid.
-        if matches!(self.process.try_wait(), Ok(None)) {
-            let _ = kill_process(self.pid, signal);
+        if matches!(self.ended(), Ok(None)) {
+            let _ = kill_process(Pid::from_child(&self.process), signal);
         }
     }
 }
@@ -112,7 +120,8 @@ mod tests {
     use super::*;
 
     fn wait(child: &mut Child) -> Ended {
-        child.process.wait().unwrap().into()
+        child.process.wait().unwrap();
+        child.ended().unwrap().unwrap()
     }
 
     #[test]
@@ -138,9 +147,9 @@ mod tests {
         let directory = support::directory();
         let output = directory.path().join("out");
         let started = std::thread::spawn(move || {
-            Child::start(Path::new("/bin/sleep"), &["1000"], [""; 0], &output).unwrap()
+            Child::start(Path::new("/bin/sleep"), &["1000"], [""; 0], &output).unwrap().process
         });
-        let mut child = started.join().unwrap();
-        assert_eq!(wait(&mut child), Ended::Signal(15));
+        let mut process = started.join().unwrap();
+        assert_eq!(Ended::from(process.wait().unwrap()), Ended::Signal(15));
     }
 }

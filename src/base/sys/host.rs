@@ -1,10 +1,16 @@
 //! The machine: limits, page size, boot id.
+#![allow(unsafe_code)]
 
 use std::fs::File;
-use std::io::{self, Read as _, Seek as _};
+use std::io::{self, Read as _, Seek as _, Write as _};
 use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+pub use super::os::use_ordinary_pages;
+
+/// macOS has no hard limit of open files, but may refuse a soft limit above this one.
+const OPEN_MAX: u64 = 10_240;
 
 /// Limits of this process for open files and memory maps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,8 +24,9 @@ pub struct Limits {
 /// Raises the soft limit of open files to the hard limit and returns the resulting limits.
 pub fn raise_limits() -> Limits {
     let limit = getrlimit(Resource::Nofile);
+    let current = limit.maximum.or(limit.current.map(|soft| soft.max(OPEN_MAX)));
     // If this fails, the soft limit is unchanged, and `limits` returns it.
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, maximum: limit.maximum });
+    let _ = setrlimit(Resource::Nofile, Rlimit { current, ..limit });
     limits()
 }
 
@@ -47,9 +54,30 @@ fn are_writes_delayed(vmstat: &str) -> bool {
     written > delayed_from / 10 * 9
 }
 
-/// The boot id of the machine. The page cache is lost exactly when it changes.
-pub fn boot_id() -> io::Result<String> {
-    Ok(std::fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim().to_owned())
+/// The boot id of the machine, if it tells one. The page cache is lost exactly when it changes.
+#[cfg(not(target_os = "macos"))]
+pub fn boot_id() -> io::Result<Option<String>> {
+    let text =
+        super::files::small_file::if_present(std::fs::read_to_string("/proc/sys/kernel/random/boot_id"))?;
+    Ok(text.map(|text| text.trim().to_owned()))
+}
+
+#[cfg(target_os = "macos")]
+pub fn boot_id() -> io::Result<Option<String>> {
+    let mut bytes = [0_u8; 64];
+    let mut length = bytes.len();
+    // SAFETY: the buffer has `length` bytes, and no new value is given.
+    let status = unsafe {
+        libc::sysctlbyname(
+            c"kern.bootsessionuuid".as_ptr(),
+            bytes.as_mut_ptr().cast(),
+            &raw mut length,
+            std::ptr::null_mut(),
+            0,
+        )
+    };
+    let text = std::ffi::CStr::from_bytes_until_nul(&bytes).ok().filter(|_| status == 0);
+    Ok(text.map(|text| text.to_string_lossy().into_owned()))
 }
 
 /// The name of this machine, as `uname -n` gives it.
@@ -57,10 +85,25 @@ pub fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
-/// Disables transparent huge pages for this process. Otherwise they back the allocator's first gigabyte, and an idle broker uses
-/// three times the memory that it needs. Call this before threads are started. A failure has no effect.
-pub fn use_ordinary_pages() {
-    let _ = rustix::thread::disable_transparent_huge_pages(true);
+/// Makes a statically linked program look up hosts only with the code that it contains. The modules that `/etc/nsswitch.conf` names
+/// belong to another C library, and can crash it. Call this before threads are started.
+pub fn use_own_resolver() {
+    #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
+    {
+        unsafe extern "C" {
+            fn __nss_configure_lookup(
+                database: *const libc::c_char,
+                services: *const libc::c_char,
+            ) -> libc::c_int;
+        }
+        // SAFETY: both strings are static, and end with a zero.
+        unsafe { __nss_configure_lookup(c"hosts".as_ptr(), c"files dns".as_ptr()) };
+    }
+}
+
+/// Writes a line to the output of process 1, which is the log of a container.
+pub fn write_to_container_log(line: &str) -> io::Result<()> {
+    File::options().append(true).open("/proc/1/fd/1")?.write_all(format!("{line}\n").as_bytes())
 }
 
 /// How long a thread has been ready to run without a core. Its file stays open, so that a data thread opens none while it serves.
@@ -101,7 +144,7 @@ mod tests {
         let raised = raise_limits();
         let hard = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
         assert_eq!(raised.open_files, hard);
-        assert_eq!(boot_id().unwrap().len(), 36);
+        assert_eq!(boot_id().unwrap().unwrap().len(), 36);
     }
 
     #[test]

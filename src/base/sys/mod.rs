@@ -10,16 +10,18 @@ pub mod blocking;
 pub mod child;
 pub mod files;
 pub mod host;
+mod os;
 pub mod program;
 pub mod sigbus;
+pub mod signals;
 pub mod socket;
-pub mod timer;
 pub mod volume;
 
 pub use blocking::{blocked_calls, forbid_blocking, is_control_thread, mark_control_thread};
 pub use files::lock::DirectoryLock;
 pub use files::map::Map;
 pub use files::sendfile::{FilesOfSlices, MappedFile, SendableFile};
+pub use os::{IS_PORTABLE, PreciseTimer};
 pub use volume::data_file::DataFile;
 #[cfg(any(test, feature = "testing"))]
 pub use volume::faults::Faults;

@@ -3,18 +3,33 @@
 
 use std::io;
 use std::net::{Shutdown, SocketAddr, TcpStream};
-use std::os::fd::{AsFd, AsRawFd, FromRawFd, RawFd};
+use std::os::fd::{FromRawFd, RawFd};
 
-/// Limits the unsent bytes that the kernel buffers for a TCP socket beyond the peer's window (`TCP_NOTSENT_LOWAT`). Unlike
-/// `SO_SNDBUF` it does not limit bytes in flight, so it does not reduce throughput.
-pub fn limit_unsent(socket: &impl AsFd, bytes: u32) -> io::Result<()> {
-    let length = libc::socklen_t::try_from(size_of::<u32>()).unwrap_or_default();
-    let option = libc::TCP_NOTSENT_LOWAT;
-    let value = std::ptr::from_ref(&bytes).cast();
-    // SAFETY: the descriptor is borrowed and open; the value is a u32 that lives during the call, and `length` is its size.
-    let status =
-        unsafe { libc::setsockopt(socket.as_fd().as_raw_fd(), libc::IPPROTO_TCP, option, value, length) };
-    if status == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+use tokio::net::TcpSocket;
+
+use super::os;
+pub use super::os::{limit_unsent, send_flags};
+
+/// Free ports on loopback, for listeners in other processes.
+#[derive(Debug, Default)]
+pub struct ReservedPorts(Vec<TcpSocket>);
+
+impl ReservedPorts {
+    pub fn add(&mut self) -> io::Result<u16> {
+        let socket = TcpSocket::new_v4()?;
+        socket.bind(SocketAddr::from(([127, 0, 0, 1], 0)))?;
+        socket.set_reuseaddr(true)?;
+        let port = socket.local_addr()?.port();
+        self.0.push(socket);
+        Ok(port)
+    }
+
+    /// Where the system allows it, the ports stay reserved: no other program gets one by chance, also while its listener restarts.
+    pub fn allow_listeners(&mut self) {
+        if !os::CAN_LISTEN_ON_BOUND_PORT {
+            self.0.clear();
+        }
+    }
 }
 
 /// Shuts down all connections that this process has accepted at one of the addresses `listening`, also those whose threads are blocked.
@@ -26,7 +41,7 @@ pub fn shut_down_accepted(listening: &[SocketAddr]) -> io::Result<usize> {
             .any(|at| at.port() == local.port() && (at.ip().is_unspecified() || at.ip() == local.ip()))
     };
     let mut count = 0;
-    for entry in std::fs::read_dir("/proc/self/fd")? {
+    for entry in std::fs::read_dir(os::DESCRIPTORS)? {
         let Some(socket) = duplicate_socket(&entry?) else { continue };
         let is_accepted = socket.local_addr().is_ok_and(is_listening) && socket.peer_addr().is_ok();
         count += usize::from(is_accepted && socket.shutdown(Shutdown::Both).is_ok());
@@ -36,8 +51,10 @@ pub fn shut_down_accepted(listening: &[SocketAddr]) -> io::Result<usize> {
 
 /// The owner of a descriptor may close it at any time, and another one may get its number. So only a duplicate can be examined and used.
 fn duplicate_socket(entry: &std::fs::DirEntry) -> Option<TcpStream> {
-    let target = std::fs::read_link(entry.path()).ok()?;
-    target.to_str()?.strip_prefix("socket:")?;
+    if !os::is_socket(&entry.path()) {
+        return None;
+    }
+
     let number: RawFd = entry.file_name().to_str()?.parse().ok()?;
     // SAFETY: the call fails for a number that is not open, and leaves an open descriptor as it is.
     let duplicate = unsafe { libc::fcntl(number, libc::F_DUPFD_CLOEXEC, 0) };

@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use crate::sys::timer::PreciseTimer;
+use crate::sys::PreciseTimer;
 use crate::types::Clock;
 
 /// The last part of a wait is a busy loop that yields to the sockets: waking up takes about this long.

@@ -177,7 +177,7 @@ pub fn registration(keys: &BrokerConfig, listeners: &[BoundListener]) -> BrokerI
         rack: keys.rack.clone(),
         node: keys.node.clone(),
         incarnation: random::uuid(),
-        boot_id: sys::host::boot_id().unwrap_or_default(),
+        boot_id: sys::host::boot_id().ok().flatten().unwrap_or_default(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         keeps_empty_keys: true,
         ..BrokerImage::default()

@@ -16,6 +16,7 @@ use tokio::net::TcpStream;
 use crate::handlers::Response;
 use crate::security::stream::{self, Stream};
 use crate::sys::files::{pages, sendfile::MappedFile};
+use crate::sys::socket::send_flags;
 use crate::types::task;
 
 /// Maximum number of chunks in one write.
@@ -133,9 +134,8 @@ impl Outgoing {
         }
 
         let before = slices(self.chunks.iter().take_while(|chunk| chunk.file.is_none()), bytes_max);
-        // They share a packet with the bytes that follow.
-        let more = if before.len() < self.chunks.len() { libc::MSG_MORE } else { 0 };
-        SockRef::from(socket).send_vectored_with_flags(&before, more | libc::MSG_NOSIGNAL)
+        let flags = send_flags(before.len() < self.chunks.len());
+        SockRef::from(socket).send_vectored_with_flags(&before, flags)
     }
 
     /// Returns whether the first chunk had a file.

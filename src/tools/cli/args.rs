@@ -59,7 +59,7 @@ commands! {
     /// The commands.
     Command(web_ui: run::WebUi) {
         /// Run one broker with its own metadata store, for development
-        Dev(run::DevArgs) => run::dev [web_ui],
+        Dev(run::dev::DevArgs) => run::dev::run [web_ui],
         /// Run a broker of a cluster
         Broker(run::BrokerArgs) => run::broker [web_ui],
         /// Manage topics, write and read records

@@ -13,16 +13,16 @@ use crate::config::ConfigSource;
 const WRONG_BROKER: &str = "Unexpected broker id";
 
 impl Cluster {
+    /// The broker to ask about a resource. Only a broker itself knows its configuration.
+    pub async fn describer_of(&mut self, resource: &Resource) -> Outcome<&mut BrokerConn> {
+        let Resource::Broker(id) = resource else { return Ok(&mut self.first) };
+        self.brokers().await?;
+        self.broker(*id).await
+    }
+
     /// All keys of a resource, sorted by name.
     pub async fn describe_configs(&mut self, resource: &Resource) -> Outcome<Vec<ConfigValue>> {
-        let peer = match resource {
-            // Only the broker itself knows its configuration.
-            Resource::Broker(id) => {
-                self.brokers().await?;
-                self.broker(*id).await?
-            }
-            _ => &mut self.first,
-        };
+        let peer = self.describer_of(resource).await?;
         let mut values = configs::describe_one(peer, resource, None).await?;
         let is_copied =
             |value: &&mut ConfigValue| value.key == MIN_IN_SYNC && value.source == ConfigSource::AllBrokers;

@@ -31,17 +31,28 @@ pub async fn list(peer: &mut BrokerConn) -> Result<Users, AdminError> {
 /// Creates a user, or changes its password.
 pub async fn set_password(peer: &mut BrokerConn, user: &str, password: &str) -> Result<(), AdminError> {
     for hash in Hash::ALL {
-        let salt = random::uuid().into_bytes();
-        let credential = ScramCredentialUpsertion::default()
-            .with_name(text(user))
-            .with_mechanism(hash.code())
-            .with_iterations(i32::try_from(ITERATIONS).unwrap_or(i32::MAX))
-            .with_salt(Bytes::copy_from_slice(&salt))
-            .with_salted_password(Bytes::from(hash.salted(password, &salt, ITERATIONS)));
-        alter(peer, AlterUserScramCredentialsRequest::default().with_upsertions(vec![credential]), "changed")
-            .await?;
+        set_credential(peer, user, hash, password, ITERATIONS).await?;
     }
     Ok(())
+}
+
+/// Sets the password for one mechanism.
+pub async fn set_credential(
+    peer: &mut BrokerConn,
+    user: &str,
+    hash: Hash,
+    password: &str,
+    iterations: u32,
+) -> Result<(), AdminError> {
+    let salt = random::uuid().into_bytes();
+    let credential = ScramCredentialUpsertion::default()
+        .with_name(text(user))
+        .with_mechanism(hash.code())
+        .with_iterations(i32::try_from(iterations).unwrap_or(i32::MAX))
+        .with_salt(Bytes::copy_from_slice(&salt))
+        .with_salted_password(Bytes::from(hash.salted(password, &salt, iterations)));
+    alter(peer, AlterUserScramCredentialsRequest::default().with_upsertions(vec![credential]), "changed")
+        .await
 }
 
 /// Deletes the credentials that [`list`] has returned for a user.

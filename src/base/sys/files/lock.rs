@@ -53,6 +53,12 @@ impl DirectoryLock {
     }
 }
 
+/// Whether names that differ only in case are the same in a locked directory, as they usually are on macOS.
+pub fn ignores_case(directory: &Path) -> bool {
+    may_block("stat");
+    directory.join(".LOCK").exists()
+}
+
 impl Drop for DirectoryLock {
     fn drop(&mut self) {
         // Closing the file is not enough: a child process that is being started may have a copy of the descriptor.

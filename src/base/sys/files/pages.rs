@@ -6,6 +6,7 @@ use std::io;
 use rustix::param::page_size;
 
 use crate::sys::blocking::may_block;
+use crate::sys::os;
 
 /// Bytes per `mincore` call. A multiple of every page size.
 const PROBE_BYTES: usize = 4 << 20;
@@ -32,22 +33,26 @@ pub fn populate(bytes: &[u8]) -> io::Result<()> {
     if are_resident(bytes) {
         return Ok(());
     }
-    match advise(bytes, libc::MADV_POPULATE_READ) {
-        // Before Linux 5.14: touch a byte of every page.
-        Err(error) if error.raw_os_error() == Some(libc::EINVAL) => {
-            let touched = bytes.iter().step_by(page_size()).chain(bytes.last());
-            std::hint::black_box(touched.fold(0u8, |sum, byte| sum.wrapping_add(*byte)));
-            Ok(())
+    if let Some(advice) = os::MADV_POPULATE_READ {
+        match advise(bytes, advice) {
+            // Linux before 5.14 does not know it.
+            Err(error) if error.raw_os_error() == Some(libc::EINVAL) => {}
+            populated => return populated,
         }
-        populated => populated,
     }
+
+    let touched = bytes.iter().step_by(page_size()).chain(bytes.last());
+    std::hint::black_box(touched.fold(0u8, |sum, byte| sum.wrapping_add(*byte)));
+    Ok(())
 }
 
 /// Makes the mapped pages of `bytes` inactive: Linux evicts them before others, and they are not in a container's working set, which decides
 /// about the eviction of pods. A failure has no effect.
 pub(super) fn deactivate(bytes: &[u8]) {
-    if !bytes.is_empty() {
-        let _ = advise(bytes, libc::MADV_COLD);
+    if let Some(advice) = os::MADV_COLD
+        && !bytes.is_empty()
+    {
+        let _ = advise(bytes, advice);
     }
 }
 

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use rustix::process::{Resource, getrlimit};
 
 use super::map::Map;
+use crate::sys::os;
 
 /// These files may use this part of the limit of open files. Connections have a half, and logs a quarter.
 const OPEN_FILES_DIVISOR: u64 = 16;
@@ -35,7 +36,7 @@ impl SendableFile {
             return None;
         }
         // A new access time would make a send wait for the journal of the file system. Only the file's owner may ask for this.
-        let file = OpenOptions::new().read(true).custom_flags(libc::O_NOATIME).open(path).ok()?;
+        let file = OpenOptions::new().read(true).custom_flags(os::O_NOATIME).open(path).ok()?;
         OPEN.fetch_add(1, Ordering::Relaxed);
         Some(Self(file))
     }
@@ -60,7 +61,7 @@ impl MappedFile {
     /// Errors: [`io::ErrorKind::Unsupported`] if the file system cannot do that; otherwise as a write.
     pub fn send(&self, slice: &[u8], socket: impl AsFd) -> io::Result<usize> {
         let start = self.map.position_of(slice).ok_or(io::ErrorKind::Unsupported)?;
-        let sent = match rustix::fs::sendfile(socket, &self.file.0, Some(&mut (start as u64)), slice.len()) {
+        let sent = match os::send_file(socket, &self.file.0, start as u64, slice) {
             Err(rustix::io::Errno::INVAL) => return Err(io::ErrorKind::Unsupported.into()),
             sent => sent?,
         };

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
-use rustix::fs::FallocateFlags;
 
 use super::Volume;
 use super::mmap_appender::MmapAppender;
 use crate::sys::files::map::Map;
+use crate::sys::os;
 
 /// An open file of a volume. All methods take positions; there is no cursor. Safe to share between threads.
 #[derive(Debug)]
@@ -87,9 +87,7 @@ impl DataFile {
             return self.file.set_len(new_size);
         }
 
-        let reserved = faults
-            .before_fallocate()
-            .and_then(|()| rustix::fs::fallocate(&self.file, FallocateFlags::empty(), size, length));
+        let reserved = faults.before_fallocate().and_then(|()| os::allocate(&self.file, size, length));
         match reserved {
             // On a file system without fallocate, zeros reserve the space as well. They must not begin before `size`, because appends
             // write there at the same time.

@@ -8,12 +8,11 @@ use std::io;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
 
-use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use rustix::io::Errno;
 
-use crate::sys::Volume;
 use crate::sys::blocking::may_block;
 use crate::sys::files::small_file::{self, if_present};
+use crate::sys::{Volume, os};
 
 /// How a file came into the second directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,9 +40,9 @@ impl Volume {
         }
     }
 
-    /// Identifies the mount. Hard links do not leave it, even for another mount of the same file system. 0 before Linux 5.8.
+    /// Identifies the mount. Hard links do not leave it, even for another mount of the same file system.
     pub fn mount_id(&self) -> io::Result<u64> {
-        Ok(statx(CWD, self.root(), AtFlags::empty(), StatxFlags::MNT_ID)?.stx_mnt_id)
+        os::mount_id(self.root())
     }
 
     /// Whether another directory has the same file. Its owner may append to it.
@@ -77,10 +76,10 @@ impl Volume {
         File::open(self.root().join(path))?.set_modified(fs::metadata(from)?.modified()?)
     }
 
-    /// Writes all changes of the file system to its disk: one call for many files.
+    /// Writes all changes of the volume to its disk: one call for many files.
     pub fn sync_file_system(&self) -> io::Result<()> {
         may_block("syncfs");
-        Ok(rustix::fs::syncfs(File::open(self.root())?)?)
+        os::sync_tree(self.root())
     }
 }
 
@@ -94,7 +93,7 @@ fn reflink(from: &Path, to: &Path) -> io::Result<bool> {
     let source = File::open(from)?;
     let metadata = source.metadata()?;
     let target = new_file(to, &metadata)?;
-    if rustix::fs::ioctl_ficlone(&target, &source).is_ok() {
+    if os::reflink(&source, &target) {
         target.set_modified(metadata.modified()?)?;
         return Ok(true);
     }

@@ -207,7 +207,13 @@ impl Volume {
     /// Removes a file, or a directory with its content, if it exists.
     pub fn remove(&self, path: &str) -> io::Result<()> {
         match self.remove_file(path) {
-            Err(error) if error.kind() == io::ErrorKind::IsADirectory => self.remove_directory(path),
+            // macOS gives the second error for a directory.
+            Err(error)
+                if matches!(error.kind(), io::ErrorKind::IsADirectory | io::ErrorKind::PermissionDenied)
+                    && self.root.join(path).is_dir() =>
+            {
+                self.remove_directory(path)
+            }
             removed => removed,
         }
     }

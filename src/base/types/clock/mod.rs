@@ -13,9 +13,16 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
+use rustix::time::ClockId;
 
 use self::agreement::Agreement;
 pub use self::agreement::{JUMP_COUNTS_AFTER, are_equal};
+
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
+const SINCE_BOOT: ClockId = ClockId::Boottime;
+/// On macOS this clock includes sleep.
+#[cfg(any(not(target_os = "linux"), feature = "portable"))]
+const SINCE_BOOT: ClockId = ClockId::Monotonic;
 
 /// Milliseconds since the Unix epoch, as Kafka's timestamps.
 pub type Millis = i64;
@@ -174,7 +181,7 @@ impl Clock {
     pub fn elapsed(&self) -> Duration {
         match &self.0 {
             Source::System | Source::Broker(_) => {
-                let now = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
+                let now = rustix::time::clock_gettime(SINCE_BOOT);
                 Duration::new(
                     u64::try_from(now.tv_sec).unwrap_or_default(),
                     u32::try_from(now.tv_nsec).unwrap_or_default(),
@@ -188,7 +195,7 @@ impl Clock {
 
     /// The CPU time that the calling thread has used.
     pub fn cpu_time_of_thread() -> Duration {
-        rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime).try_into().unwrap_or_default()
+        rustix::time::clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
     }
 
     /// [`Clock::elapsed`] in milliseconds.

@@ -21,6 +21,7 @@ use super::context::BrokerContext;
 use super::election::after_restore::AfterRestore;
 use super::strays::StrayLogs;
 use super::tiering::Tiering;
+use crate::sys::files::lock::ignores_case;
 
 /// Carries out the changes of topics, partitions, configurations and brokers that clients request.
 pub struct Admin {
@@ -28,6 +29,8 @@ pub struct Admin {
     strays: Arc<StrayLogs>,
     restore: Arc<AfterRestore>,
     tiering: Arc<Tiering>,
+    /// Topics whose names differ only in case would share their folders.
+    folders_ignore_case: bool,
     /// The limit of topics that Metadata requests create.
     pub auto_creations: AutoCreations,
 }
@@ -39,6 +42,14 @@ impl Admin {
         restore: Arc<AfterRestore>,
         tiering: Arc<Tiering>,
     ) -> Arc<Self> {
-        Arc::new(Self { cx, strays, restore, tiering, auto_creations: AutoCreations::default() })
+        let folders_ignore_case = cx.broker_config().log_dirs.iter().any(|directory| ignores_case(directory));
+        Arc::new(Self {
+            cx,
+            strays,
+            restore,
+            tiering,
+            folders_ignore_case,
+            auto_creations: AutoCreations::default(),
+        })
     }
 }

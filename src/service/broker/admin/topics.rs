@@ -71,6 +71,26 @@ impl Admin {
         strays.iter().filter_map(|stray| stray.partition.as_ref()).any(|partition| partition.topic == *name)
     }
 
+    fn check_collisions(&self, image: &ClusterImage, name: &TopicName) -> Result<(), ApiError> {
+        let refusal = |other: &TopicName, why: &str| {
+            let message = format!("Topic '{name}' collides with existing topic: {other}{why}");
+            ApiError::new(ErrorCode::InvalidTopicException, message)
+        };
+        if let Some(other) = colliding(image, name) {
+            return Err(refusal(&other, ""));
+        }
+
+        // A topic that is being deleted may still have its folders.
+        let differs_in_case =
+            |other: &&TopicName| *other != name && other.as_str().eq_ignore_ascii_case(name.as_str());
+        if self.folders_ignore_case
+            && let Some(other) = image.topics.values().map(|topic| &topic.name).find(differs_in_case)
+        {
+            return Err(refusal(other, ", because the file system of log.dirs ignores case"));
+        }
+        Ok(())
+    }
+
     /// Creates a topic and waits until this broker serves it. With `validate_only` nothing is changed, and the topic has the zero id.
     pub async fn create_topic(
         &self,
@@ -94,10 +114,7 @@ impl Admin {
             );
             return Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, message));
         }
-        if let Some(other) = colliding(&image, &name) {
-            let message = format!("Topic '{name}' collides with existing topic: {other}");
-            return Err(ApiError::new(ErrorCode::InvalidTopicException, message));
-        }
+        self.check_collisions(&image, &name)?;
         let adopted = match spec.configs.remove(TOPIC_ID_CONFIG) {
             Some(_) if spec.places_partitions() => {
                 return Err(ApiError::invalid(format!(

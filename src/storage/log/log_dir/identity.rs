@@ -164,7 +164,7 @@ impl RunMarker {
     pub fn of_this_run(volume: &Volume, node_id: BrokerId) -> io::Result<Self> {
         Ok(Self {
             node_id: node_id.get(),
-            boot_id: host::boot_id()?,
+            boot_id: host::boot_id()?.unwrap_or_default(),
             device_id: volume.device_id()?,
             directory_inode: volume.directory_inode()?,
             io_errors: NO_IO_ERRORS.to_owned(),
@@ -212,7 +212,8 @@ pub(in crate::log) fn last_run(volume: &Volume, node_id: BrokerId) -> LastRun {
         let is_here = (marker.node_id, &marker.boot_id, marker.device_id, marker.directory_inode)
             == (here.node_id, &here.boot_id, here.device_id, here.directory_inode);
         Ok(LastRun {
-            lost_nothing: is_here && marker.io_errors == NO_IO_ERRORS,
+            // Without a boot id, the power may have failed.
+            lost_nothing: is_here && !here.boot_id.is_empty() && marker.io_errors == NO_IO_ERRORS,
             incarnations: marker.incarnations,
             directories: marker.directories,
             lost: marker.lost,

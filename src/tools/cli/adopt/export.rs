@@ -7,7 +7,7 @@ use super::source::{
     check_topic_ids, has_metadata_of_kafka, logs_in, newest_backup, newest_of, read_directories,
 };
 use crate::cli::prelude::*;
-use crate::cli::run::dev_store;
+use crate::cli::run::dev;
 use crate::log::adopt::{Depth, SourceDirectory, only_used_by_kafka};
 use crate::log::format::file_names::KRAFT_DIRECTORY;
 use crate::log::invalidate_segment_lists;
@@ -95,7 +95,7 @@ pub async fn run(args: ExportArgs) -> Outcome {
     for one in &snapshot.differences {
         message!("{}: {}", one.what, one.why);
     }
-    let stores = directories.iter().map(|directory| directory.path().join(dev_store::FOLDER));
+    let stores = directories.iter().map(|directory| directory.path().join(dev::store::FOLDER));
     for store in stores.filter(|store| read::exists(store)) {
         message!(
             "{}: move this folder away, because Kafka accepts only those of partitions",

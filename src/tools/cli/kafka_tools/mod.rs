@@ -2,7 +2,9 @@
 //!
 //! An option that is not implemented is an error, because a script would take another output for its answer.
 
+mod acls;
 mod cluster;
+mod configs;
 mod connection;
 mod console;
 mod groups;
@@ -50,6 +52,12 @@ commands! {
         /// Lists groups, or the offsets of some
         #[command(after_help = "For all else: ketcd group --help")]
         KafkaConsumerGroups(groups::GroupsArgs) => groups::run,
+        /// Changes and describes settings, quotas and passwords
+        #[command(after_help = "For all else: ketcd config --help, ketcd quota --help, ketcd user --help")]
+        KafkaConfigs(configs::ConfigsArgs) => configs::run,
+        /// Adds, removes and lists ACLs
+        #[command(after_help = "For all else: ketcd acl --help")]
+        KafkaAcls(acls::AclsArgs) => acls::run,
     }
 }
 
@@ -84,7 +92,12 @@ fn parse(arguments: &[OsString]) -> Outcome<Option<Tool>> {
     let mut tools =
         Tool::augment_subcommands(tools).mut_subcommands(|tool| tool.version(env!("CARGO_PKG_VERSION")));
 
-    let matches = tools.try_get_matches_from_mut(arguments.iter().map(with_two_dashes));
+    let mut arguments: Vec<OsString> = arguments.iter().map(with_two_dashes).collect();
+    if arguments.first().is_some_and(|tool| tool == "kafka-configs") {
+        arguments = configs::normalize(arguments);
+    }
+
+    let matches = tools.try_get_matches_from_mut(&arguments);
     match matches.and_then(|matches| Tool::from_arg_matches(&matches)) {
         Ok(tool) => Ok(Some(tool)),
         Err(help) if !help.use_stderr() => output::file(&help.to_string()).map(|()| None),

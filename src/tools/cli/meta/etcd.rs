@@ -7,6 +7,7 @@ use crate::cli::prelude::*;
 use crate::metadata::inspect::StoredCluster;
 use crate::metadata::keys::Keys;
 use crate::metadata::{ConnectionOptions, MetadataError, TlsOptions};
+use crate::security::Secret;
 
 pub(super) const DEV_CLUSTER: &str = "dev";
 
@@ -25,6 +26,8 @@ pub struct EtcdArgs {
     /// User name for etcd; the password is in KETCD_ETCD_PASSWORD
     #[arg(long, value_name = "NAME", env = "KETCD_ETCD_USER")]
     user: Option<String>,
+    #[arg(skip = std::env::var("KETCD_ETCD_PASSWORD").ok().map(Secret::from))]
+    password: Option<Secret>,
     /// PEM file with the CA certificates of the etcd servers
     #[arg(long, value_name = "FILE", env = "KETCD_ETCD_TLS_CA")]
     ca: Option<PathBuf>,
@@ -40,9 +43,13 @@ pub struct EtcdArgs {
 }
 
 impl EtcdArgs {
-    /// An etcd without TLS and login.
-    pub fn open(endpoints: String, timeout: Duration) -> Self {
-        Self { endpoints: Some(endpoints), timeout, ..Self::default() }
+    pub fn without_tls(
+        endpoints: String,
+        user: Option<String>,
+        password: Option<Secret>,
+        timeout: Duration,
+    ) -> Self {
+        Self { endpoints: Some(endpoints), user, password, timeout, ..Self::default() }
     }
 
     pub fn endpoints(&self) -> &str {
@@ -80,7 +87,7 @@ impl EtcdArgs {
         ConnectionOptions {
             endpoints: endpoints.collect(),
             user: self.user.clone(),
-            password: std::env::var("KETCD_ETCD_PASSWORD").ok().map(Into::into),
+            password: self.password.as_ref().map(|password| password.reveal().to_owned().into()),
             is_login_optional: true,
             tls,
             request_timeout: self.timeout,

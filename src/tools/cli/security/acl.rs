@@ -127,7 +127,7 @@ pub struct DeleteArgs {
     connect: ConnectArgs,
 }
 
-fn operation(text: &str) -> Result<Operation, String> {
+pub fn operation(text: &str) -> Result<Operation, String> {
     // Kafka writes `DescribeConfigs` and `DESCRIBE_CONFIGS`.
     let letters = |name: &str| name.to_ascii_lowercase().replace(['-', '_'], "");
     let found = Operation::ALL.iter().find(|operation| letters(&word(operation)) == letters(text));

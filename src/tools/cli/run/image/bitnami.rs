@@ -3,9 +3,11 @@
 use std::path::Path;
 
 use crate::admin::{Error, ErrorKind, Outcome};
+use crate::config::problem::Severity;
 use crate::config::{self, LoadOptions, Settings, protocol_of_listener};
 use crate::security::password_in;
 use crate::security::sasl::listener::SecurityProtocol;
+use crate::types::words::count;
 
 /// Where Compose files mount settings. The last one wins.
 const FOLDERS: [&str; 2] = ["/bitnami/kafka/config", "/opt/bitnami/kafka/config"];
@@ -42,6 +44,44 @@ pub fn add_defaults(options: &mut LoadOptions, exists: Exists<'_>) -> Outcome {
     defaults.add_sasl();
     defaults.add_tls(exists);
     Ok(())
+}
+
+/// If the broker would refuse its logins because of these variables, this names them. The broker knows only the keys that they become.
+pub fn check_passwords(options: &LoadOptions) -> Outcome {
+    let problems = config::load(options).err().map(|errors| errors.problems).unwrap_or_default();
+    let is_refused =
+        |part: &str| problems.iter().any(|it| it.severity == Severity::Error && it.headline.contains(part));
+    let refusal = |cause: String| Error::new(ErrorKind::InvalidConfig, cause);
+
+    if is_refused("scram.initial.users") {
+        for (users, passwords) in [(USERS, PASSWORDS), (BROKER_USER, BROKER_PASSWORD)] {
+            let entries =
+                |name| Some(value_of(options, name)?.split(',').filter(|entry| !entry.is_empty()).count());
+            let needed = entries(users).unwrap_or(1);
+            if let Some(given) = entries(passwords).filter(|given| *given != needed) {
+                let cause = format!(
+                    "{passwords} has {} for {} in {users}",
+                    count(given, "password"),
+                    count(needed, "user")
+                );
+                return Err(refusal(cause).help("commas separate them, so no password may contain one"));
+            }
+        }
+    }
+
+    let is_of_bitnami = options.env.keys().any(|name| name.starts_with("KAFKA_CFG_"));
+    if is_of_bitnami && !may_have_login(options) && (is_refused("GSSAPI") || is_refused("has no user")) {
+        let cause =
+            format!("a listener has SASL, but {PASSWORDS} is not set: this image has no default password");
+        return Err(refusal(cause).help(format!("set {USERS} and {PASSWORDS}")));
+    }
+    Ok(())
+}
+
+fn may_have_login(options: &LoadOptions) -> bool {
+    let is_jaas =
+        |(name, value): (&String, &String)| name.contains("JAAS_CONFIG") || value.contains("login.config");
+    options.file.is_some() || value_of(options, BROKER_PASSWORD).is_some() || options.env.iter().any(is_jaas)
 }
 
 fn read_files_of_variables(options: &mut LoadOptions) -> Outcome {
@@ -120,7 +160,11 @@ impl Defaults<'_> {
     }
 
     fn add_sasl(&mut self) {
-        let Some(passwords) = value_of(self.options, PASSWORDS) else { return };
+        let passwords = value_of(self.options, PASSWORDS);
+        if passwords.is_none() && value_of(self.options, BROKER_PASSWORD).is_none() {
+            return;
+        }
+
         let has_own_mechanisms = self.settings.is_set_by_user("sasl.enabled.mechanisms");
         let own_first = self.settings.list("sasl.enabled.mechanisms").into_iter().next();
         let between_brokers = if has_own_mechanisms { own_first } else { None };
@@ -128,22 +172,15 @@ impl Defaults<'_> {
         self.add("sasl.mechanism.inter.broker.protocol", between_brokers.as_deref().unwrap_or("PLAIN"));
 
         // That image has a public default password between brokers. The login of the first client takes its place.
-        if !self.may_have_login() {
+        if let Some(passwords) = passwords
+            && !may_have_login(self.options)
+        {
             let users = value_of(self.options, USERS).unwrap_or_else(|| "user".to_owned());
             for (name, list) in [(BROKER_USER, users), (BROKER_PASSWORD, passwords)] {
                 let first = list.split(',').next().unwrap_or_default();
                 self.options.env.insert(name.to_owned(), first.to_owned());
             }
         }
-    }
-
-    fn may_have_login(&self) -> bool {
-        let is_jaas = |(name, value): (&String, &String)| {
-            name.contains("JAAS_CONFIG") || value.contains("login.config")
-        };
-        self.options.file.is_some()
-            || value_of(self.options, BROKER_PASSWORD).is_some()
-            || self.options.env.iter().any(is_jaas)
     }
 
     /// A listener with SASL_SSL ignores the broker's `ssl.client.auth`.

@@ -13,10 +13,12 @@ use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use ketcd_base::info;
+
 use self::member::Etcd;
 use self::plan::{Container, MemberPlan, Plan};
 use self::quorum::{Quorum, RETRY_PAUSE, lacks_quorum};
-use super::{BrokerArgs, WebUi, load, run, unadopted};
+use super::{BrokerArgs, WebUi, closed_web_ui, load, run, unadopted};
 use crate::cli::config::refuse;
 use crate::cli::prelude::*;
 use crate::cli::signals::StopSignals;
@@ -48,7 +50,9 @@ pub async fn start(mut options: LoadOptions, args: &BrokerArgs, web_ui: WebUi) -
     }
 
     let config = if plan.has_broker() {
-        Some(load(&with_endpoints(options, plan.endpoints()), args.log_level.clone())?.0)
+        let options = with_endpoints(options, plan.endpoints());
+        bitnami::check_passwords(&options)?;
+        Some(load(&options, args.log_level.clone())?.0)
     } else {
         None
     };
@@ -171,6 +175,9 @@ async fn serve(
     let ready = |node: &Node| {
         if let Plan::Single { warning: Some(warning) } = plan {
             node.broker().cx.health.set(ProblemKind::SeparateCluster, Some(warning.clone()));
+        }
+        if let Some(note) = closed_web_ui(node) {
+            info!("the web UI is {note}");
         }
         args.announce(node);
     };

@@ -91,7 +91,7 @@ impl Container {
             return self.without_open_etcd(voters.len());
         }
 
-        let quorum = quorum_of(&voters)?;
+        let quorum = quorum_of(&voters, &self.settings)?;
         let member = self.is_controller().then(|| self.member(&quorum)).transpose()?;
         Ok(Plan::Cluster { quorum, member, has_broker: self.is_broker() })
     }
@@ -132,7 +132,7 @@ impl Container {
     /// Any client that reaches an open etcd can create users and ACLs (rule X15).
     fn without_open_etcd(&self, voters: usize) -> Outcome<Plan> {
         let why = "the settings ask for authentication, ACLs or a secure controller listener, but the etcd that replaces the controllers \
-                   has neither TLS nor a login";
+                   has no TLS";
         if voters == 1 && self.is_broker() {
             return Ok(Plan::separate(
                 why,
@@ -241,7 +241,7 @@ impl Container {
     }
 }
 
-fn quorum_of(entries: &[String]) -> Outcome<Quorum> {
+fn quorum_of(entries: &[String], settings: &Settings) -> Outcome<Quorum> {
     let parse = |entry: &String| {
         Voter::parse(entry).map_err(|why| {
             refusal(&format!("{entry:?} is not a voter: {why}")).help("write NODE_ID@HOST:PORT")
@@ -255,7 +255,11 @@ fn quorum_of(entries: &[String]) -> Outcome<Quorum> {
         return Err(refusal(&format!("other containers cannot reach the voter at {}", local.address))
             .help(format!("give all containers the same {VOTERS}, with the names of their services")));
     }
-    Ok(Quorum { voters })
+    Ok(Quorum {
+        voters,
+        user: settings.text("etcd.user"),
+        password: settings.text("etcd.password").map(Into::into),
+    })
 }
 
 fn refusal(cause: &str) -> Error {

@@ -8,6 +8,7 @@ use crate::cli::meta::etcd::EtcdArgs;
 use crate::config::parse_address;
 use crate::metadata::MetadataError;
 use crate::metadata::inspect::StoredCluster;
+use crate::security::Secret;
 
 /// Members talk to each other this far from the voter's port. They have stored that address, so the number cannot change.
 const PEER_PORT_OFFSET: u16 = 300;
@@ -77,6 +78,8 @@ impl Voter {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Quorum {
     pub voters: Vec<Voter>,
+    pub user: Option<String>,
+    pub password: Option<Secret>,
 }
 
 impl Quorum {
@@ -90,7 +93,7 @@ impl Quorum {
     }
 
     pub fn client(&self) -> EtcdArgs {
-        EtcdArgs::open(self.endpoints(), REQUEST_TIMEOUT)
+        EtcdArgs::without_tls(self.endpoints(), self.user.clone(), self.password.clone(), REQUEST_TIMEOUT)
     }
 
     /// For an operator whose container waits.

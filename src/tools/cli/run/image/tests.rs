@@ -63,12 +63,8 @@ fn roles_and_voters_decide_what_runs() {
 #[test]
 fn cluster_that_cannot_be_mapped_is_refused_or_warned_of() {
     for (changes, outcome, cause) in [
-        (SASL, "refused", "neither TLS nor a login"),
-        (
-            "LISTENER_SECURITY_PROTOCOL_MAP=PLAINTEXT:PLAINTEXT,CONTROLLER:SSL",
-            "refused",
-            "neither TLS nor a login",
-        ),
+        (SASL, "refused", "has no TLS"),
+        ("LISTENER_SECURITY_PROTOCOL_MAP=PLAINTEXT:PLAINTEXT,CONTROLLER:SSL", "refused", "has no TLS"),
         ("NODE_ID=4", "refused", "one of the voters"),
         (
             "CONTROLLER_QUORUM_VOTERS= CONTROLLER_QUORUM_BOOTSTRAP_SERVERS=a:9093,c:9093",
@@ -78,11 +74,7 @@ fn cluster_that_cannot_be_mapped_is_refused_or_warned_of() {
         ("CONTROLLER_QUORUM_VOTERS=1@a:9093,2@localhost:9093", "refused", "cannot reach"),
         ("CONTROLLER_QUORUM_VOTERS=1@a,2@b", "refused", "no port"),
         ("LISTENERS=PLAINTEXT://:9393,CONTROLLER://:9093", "refused", "9393"),
-        (
-            &format!("{SASL} PROCESS_ROLES=broker CONTROLLER_QUORUM_VOTERS=1@a:9093"),
-            "warning",
-            "neither TLS nor a login",
-        ),
+        (&format!("{SASL} PROCESS_ROLES=broker CONTROLLER_QUORUM_VOTERS=1@a:9093"), "warning", "has no TLS"),
         ("CONTROLLER_QUORUM_VOTERS= CONTROLLER_QUORUM_BOOTSTRAP_SERVERS=a:9093", "warning", "does not join"),
         ("CONTROLLER_QUORUM_VOTERS= ZOOKEEPER_CONNECT=z:2181", "warning", "ZooKeeper"),
     ] {

@@ -1,12 +1,10 @@
 //! `ketcd dev --tiered`: a folder in the data directory is the store.
 
-use std::path::Path;
-
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
-use crate::cli::config::load_options;
+use super::DevArgs;
 use crate::cli::prelude::*;
-use crate::config::{self, Mode};
+use crate::config;
 use crate::sys::Volume;
 use crate::sys::files::read;
 
@@ -16,12 +14,12 @@ pub const FOLDER: &str = "tiered-store";
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%').add(b'?').add(b'#').add(b'$').add(b'{');
 
 /// Adds the store's settings to those of `--set`, unless the user has chosen others. A folder of an earlier start is used also without
-/// the flag, because it has the only copy of some records. Without `data`, the folder is in the first log directory.
-pub fn add_settings(is_wanted: bool, data: Option<&Path>, set: &mut Vec<(String, String)>) -> Outcome {
-    let (settings, _) = config::inspect(&load_options(Mode::Dev, None, set.clone()));
-    let data = data.map(Path::to_owned).or_else(|| config::log_dirs(&settings).into_iter().next());
+/// the flag, because it has the only copy of some records. Without `--data`, the folder is in the first log directory.
+pub fn add_settings(args: &mut DevArgs) -> Outcome {
+    let (settings, _) = config::inspect(&args.load_options());
+    let data = args.data.clone().or_else(|| config::log_dirs(&settings).into_iter().next());
     let folder = data.unwrap_or_default().join(FOLDER);
-    if !is_wanted && !read::exists(&folder) {
+    if !args.tiered && !read::exists(&folder) {
         return Ok(());
     }
     if settings.store().url.is_none() {
@@ -29,11 +27,11 @@ pub fn add_settings(is_wanted: bool, data: Option<&Path>, set: &mut Vec<(String,
         let folder = created.map_err(|error| Error::cannot_write(&folder, &error))?;
         let url = format!("file://{}", utf8_percent_encode(&folder.to_string_lossy(), ESCAPED));
         // It comes first, so that a URL of the user that is not valid is still reported.
-        set.insert(0, ("remote.storage.url".to_owned(), url));
+        args.set.insert(0, ("remote.storage.url".to_owned(), url));
     }
     let interval = "remote.log.manager.task.interval.ms";
     if !settings.is_set_by_user(interval) {
-        set.push((interval.to_owned(), "500".to_owned()));
+        args.set.push((interval.to_owned(), "500".to_owned()));
     }
     Ok(())
 }

@@ -4,13 +4,13 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use crate::cli::prelude::*;
-use crate::cli::run::{ADMIN_PORT_OFFSET, DEV_PORT, ETCD_PORT_OFFSET};
+use crate::cli::run::dev::{ADMIN_PORT_OFFSET, ETCD_PORT_OFFSET};
 use crate::config::Mode;
 use crate::config::key::Key;
 use crate::config::registry::BROKER_KEYS;
 
 /// Replicas of a partition, if there are as many nodes.
-const REPLICAS: u8 = 3;
+const REPLICAS: usize = 3;
 
 /// Keys that differ between nodes, or that connect the nodes to their store.
 const OWN_KEYS: &[&str] = &[
@@ -54,33 +54,51 @@ pub struct NodePlan {
     pub log: PathBuf,
 }
 
+/// The ports of a cluster.
+#[derive(Debug)]
+pub struct Ports {
+    etcd: u16,
+    clients: Vec<u16>,
+    admin: Vec<u16>,
+}
+
+impl Ports {
+    pub fn from_first(count: u8, first: u16) -> Outcome<Self> {
+        let no_room = || {
+            Error::invalid(format!(
+                "--port {first} leaves no room for the admin ports and etcd's (P+{ETCD_PORT_OFFSET})"
+            ))
+        };
+        Self::chosen_by(count, |offset| first.checked_add(offset).ok_or_else(no_room))
+    }
+
+    /// `choose` gets the usual offset of each port from the first.
+    pub fn chosen_by(count: u8, mut choose: impl FnMut(u16) -> Outcome<u16>) -> Outcome<Self> {
+        Ok(Self {
+            etcd: choose(ETCD_PORT_OFFSET)?,
+            clients: (0..).take(count.into()).map(&mut choose).collect::<Outcome<_>>()?,
+            admin: (ADMIN_PORT_OFFSET..).take(count.into()).map(&mut choose).collect::<Outcome<_>>()?,
+        })
+    }
+}
+
 impl Plan {
-    /// The plan of `count` nodes with ports from `port` on, under `data`, which is absolute. `set`: keys for all nodes.
-    pub fn new(count: u8, port: Option<u16>, data: &Path, set: &[(String, String)]) -> Outcome<Self> {
-        let port = port.unwrap_or(DEV_PORT);
-        if port == 0 {
-            let message =
-                "--port 0 cannot be used with --nodes: a node that is started again needs its old port";
-            return Err(Error::invalid(message).help("ketcd dev --nodes 3 --port 19092"));
-        }
-        if port.checked_add(ETCD_PORT_OFFSET).is_none() {
-            return Err(Error::invalid(format!(
-                "--port {port} leaves no room for the admin ports and etcd's (P+{ETCD_PORT_OFFSET})"
-            )));
-        }
+    /// The plan of the nodes under `data`, which is absolute. `set`: keys for all nodes.
+    pub fn new(ports: &Ports, data: &Path, set: &[(String, String)]) -> Outcome<Self> {
         if let Some((key, _)) = set.iter().find(|(key, _)| OWN_KEYS.contains(&key.as_str())) {
             return Err(Error::invalid(format!(
                 "--set {key} cannot be used with --nodes: each node has its own"
             ))
             .help("--port and --data set the ports and directories of all nodes"));
         }
-        let etcd_port = port + ETCD_PORT_OFFSET;
-        let nodes = (1..=count).map(|id| {
-            let port = port + u16::from(id - 1);
+
+        let etcd_port = ports.etcd;
+        let count = ports.clients.len();
+        let nodes = ports.clients.iter().zip(&ports.admin).zip(1_u8..).map(|((&port, &admin_port), id)| {
             let own = [
                 ("node.id", id.to_string()),
                 ("listeners", format!("PLAINTEXT://127.0.0.1:{port}")),
-                ("admin.listen", format!("127.0.0.1:{}", port + ADMIN_PORT_OFFSET)),
+                ("admin.listen", format!("127.0.0.1:{admin_port}")),
                 ("log.dirs", data.join(format!("node-{id}")).display().to_string()),
                 ("etcd.endpoints", format!("http://127.0.0.1:{etcd_port}")),
                 // This etcd is part of the same program and listens on the loopback interface only.
@@ -89,7 +107,7 @@ impl Plan {
             NodePlan {
                 id,
                 port,
-                admin_port: port + ADMIN_PORT_OFFSET,
+                admin_port,
                 file: data.join(format!("node-{id}.properties")),
                 log: data.join(format!("node-{id}.log")),
                 properties: properties(&own, count, set),
@@ -110,7 +128,7 @@ impl Plan {
 
 /// The contents of a node's file: the defaults of `ketcd dev`, a replication factor that fits the number of nodes, the node's own keys,
 /// and the user's keys last.
-fn properties(own: &[(&str, String)], count: u8, set: &[(String, String)]) -> String {
+fn properties(own: &[(&str, String)], count: usize, set: &[(String, String)]) -> String {
     let replicas = count.min(REPLICAS);
     // Of three replicas, two must have a record before acks=all is acknowledged. Of two, one is enough: otherwise no write would succeed
     // while the other node is down.
@@ -167,7 +185,7 @@ mod tests {
 
     fn plan(count: u8, set: &[(&str, &str)]) -> Outcome<Plan> {
         let set: Vec<_> = set.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
-        Plan::new(count, Some(19092), Path::new("/tmp/a b\\c"), &set)
+        Plan::new(&Ports::from_first(count, 19092)?, Path::new("/tmp/a b\\c"), &set)
     }
 
     fn loaded(node: &NodePlan) -> config::Config {
@@ -229,7 +247,6 @@ mod tests {
         for key in ["node.id", "listeners", "log.dirs", "etcd.endpoints"] {
             assert!(plan(3, &[(key, "1")]).unwrap_err().cause.contains(key));
         }
-        assert!(Plan::new(3, Some(0), Path::new("/d"), &[]).is_err());
-        assert!(Plan::new(3, Some(65_500), Path::new("/d"), &[]).is_err());
+        assert!(Ports::from_first(3, 65_500).is_err());
     }
 }

@@ -48,6 +48,11 @@ impl DevSecurity {
         self.file("client/librdkafka.conf")
     }
 
+    /// The settings for the Java client.
+    pub fn java(&self) -> PathBuf {
+        self.file("client/java.properties")
+    }
+
     /// Creates missing files, and returns the configuration keys of the broker.
     pub fn prepare(&self) -> Outcome<Vec<Entry>> {
         let failed = |error: String| Error::failure(format!("{}: {error}", self.folder.display()));
@@ -118,7 +123,7 @@ impl DevSecurity {
             librdkafka +=
                 &format!("sasl.mechanism={MECHANISM}\nsasl.username={USER}\nsasl.password={password}\n");
         }
-        replace_secret(&self.file("client/java.properties"), java.as_bytes())?;
+        replace_secret(&self.java(), java.as_bytes())?;
         replace_secret(&self.librdkafka(), librdkafka.as_bytes())
     }
 }

@@ -13,18 +13,21 @@ use std::time::Duration;
 use ketcd_base::{info, warn};
 use tokio::signal::unix::SignalKind;
 
-use self::plan::{NodePlan, Plan};
-use super::{DevArgs, ETCD_PORT_OFFSET, dev_store, load, scratch_of};
+use self::plan::{NodePlan, Plan, Ports};
+use super::ready::{Ready, ReadyBroker};
+use super::supervisor::Supervisor;
+use super::{DEV_PORT, DevArgs, ETCD_PORT_OFFSET, store};
 use crate::cli::client::bootstrap::{Bootstrap, Source};
 use crate::cli::client::security::ClientSecurityArgs;
 use crate::cli::config::load_options;
 use crate::cli::prelude::*;
-use crate::cli::run;
-use crate::cli::signals::{StopSignals, listen_for};
-use crate::config::Mode;
+use crate::cli::run::{load, start_error};
+use crate::cli::signals::listen_for;
+use crate::config::{Config, Mode};
 use crate::embedded_etcd::{self, EmbeddedEtcd, EmbeddedOptions, StartError};
 use crate::sys::child::Child;
 use crate::sys::files::{read, small_file};
+use crate::sys::socket::ReservedPorts;
 use crate::telemetry::process;
 use crate::types::Clock;
 
@@ -47,68 +50,112 @@ struct NodeProcess<'a> {
     child: Child,
 }
 
-/// Runs a cluster of `count` nodes until a signal stops it.
-pub async fn dev(mut args: DevArgs, count: u8) -> Outcome {
+impl NodeProcess<'_> {
+    fn as_ready(&self) -> ReadyBroker {
+        ReadyBroker {
+            id: self.plan.id.into(),
+            address: format!("127.0.0.1:{}", self.plan.port),
+            admin: Some(format!("http://127.0.0.1:{}", self.plan.admin_port)),
+            pid: self.child.pid(),
+            config: Some(self.plan.file.clone()),
+        }
+    }
+}
+
+/// Runs a cluster of `count` nodes until the supervisor stops it.
+pub async fn run(mut args: DevArgs, count: u8, supervisor: &mut Supervisor) -> Outcome {
     let begun = Clock::system().elapsed();
-    let scratch = scratch_of(&args)?;
-    let given = scratch.as_ref().map(|scratch| scratch.path().to_owned()).or(args.data);
-    let data = std::path::absolute(given.unwrap_or_else(|| PathBuf::from(DATA)))
+    let data = data_directory(args.data.as_deref())?;
+    args.data = Some(data.clone());
+    store::add_settings(&mut args)?;
+
+    let mut reserved = ReservedPorts::default();
+    let ports = match args.port.unwrap_or(DEV_PORT) {
+        0 => Ports::chosen_by(count, |_| Ok(reserved.add()?))?,
+        first => Ports::from_first(count, first)?,
+    };
+    reserved.allow_listeners();
+    let plan = Plan::new(&ports, &data, &args.set)?;
+    let config = write_files(&plan, &args)?;
+
+    let file = data.join(embedded_etcd::FILE_NAME);
+    let reused = read::exists(&file);
+    let listen = SocketAddr::from(([127, 0, 0, 1], plan.etcd_port));
+    let store =
+        EmbeddedOptions { path: (!args.ephemeral).then_some(file), listen, ..EmbeddedOptions::default() };
+    let store = EmbeddedEtcd::start(store).await.map_err(|error| store_error(&plan, error))?;
+
+    let mut nodes = Vec::new();
+    let served = async {
+        tokio::select! {
+            started = start_all(&plan, &args, &mut nodes) => started?,
+            signal = supervisor.until_stop() => {
+                info!("{signal} during the start: stopped");
+                return Ok(());
+            }
+        }
+
+        let seconds = (Clock::system().elapsed() - begun).as_secs_f64();
+        let screen =
+            screen(&plan, &nodes, config.broker().store.url.as_deref(), args.ephemeral, reused, seconds);
+        let ready = Ready::new(nodes.iter().map(NodeProcess::as_ready).collect(), data);
+        tokio::select! {
+            served = supervisor.serve(&ready, &screen) => served,
+            failed = watch(&mut nodes) => failed,
+        }
+    }
+    .await;
+
+    stop_all(&mut nodes, args.ephemeral).await;
+    store.shutdown().await;
+    info!("stopped");
+    served
+}
+
+fn data_directory(given: Option<&Path>) -> Outcome<PathBuf> {
+    let data = std::path::absolute(given.unwrap_or(Path::new(DATA)))
         .map_err(|error| Error::failure(format!("the data directory: {error}")))?;
     if read::exists(&data.join("meta.properties")) {
         let message = "the directory holds the data of a single node, which is another cluster";
         let error = Error::new(ErrorKind::InvalidConfig, message).at(data.display());
         return Err(error.help("another directory: ketcd dev --nodes 3 --data DIR"));
     }
-    dev_store::add_settings(args.tiered, Some(&data), &mut args.set)?;
-    let plan = Plan::new(count, args.port, &data, &args.set)?;
-    let reused = read::exists(&data.join(embedded_etcd::FILE_NAME));
+    Ok(data)
+}
+
+/// Also loads the first file, so that its errors are printed once, before any process starts.
+fn write_files(plan: &Plan, args: &DevArgs) -> Outcome<Config> {
     for node in &plan.nodes {
         small_file::replace_unsynced(&node.file, node.properties.as_bytes())
             .map_err(|error| Error::failure(format!("{}: {error}", node.file.display())))?;
     }
-    // Configuration errors are printed once, before any process starts.
+
     let first = plan.nodes.first().map(|node| node.file.clone());
     let mut options = load_options(Mode::Broker, first, Vec::new());
-    Plan::hidden_variables().for_each(|name| drop(options.env.remove(&name)));
-    let (config, _) = load(&options, args.log_level.clone())?;
-    let path = (!args.ephemeral).then(|| data.join(embedded_etcd::FILE_NAME));
-    let mut stop = StopSignals::new()?;
-    let listen = SocketAddr::from(([127, 0, 0, 1], plan.etcd_port));
-    let store = EmbeddedOptions { path, listen, ..EmbeddedOptions::default() };
-    let store = EmbeddedEtcd::start(store).await.map_err(|error| store_error(&plan, error))?;
-    let mut nodes = Vec::new();
-    let ended = tokio::select! {
-        served = serve(&plan, args.log_level.as_deref(), &mut nodes) => match served {
-            Ok(()) => {
-                let seconds = (Clock::system().elapsed() - begun).as_secs_f64();
-                print_screen(&plan, &nodes, config.broker().store.url.as_deref(), args.ephemeral, reused, seconds);
-                watch(&mut nodes, &mut stop).await
-            }
-            Err(error) => Err(error),
-        },
-        signal = stop.recv() => {
-            info!("{signal} during the start: stopped");
-            Ok(())
-        }
-    };
-    stop_all(&mut nodes).await;
-    store.shutdown().await;
-    info!("stopped");
-    ended
+    for name in hidden_variables(args) {
+        options.env.remove(&name);
+    }
+    Ok(load(&options, args.own_log_level())?.0)
+}
+
+fn hidden_variables(args: &DevArgs) -> impl Iterator<Item = String> {
+    let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+    names.filter(|name| args.ignores_variable(name)).chain(Plan::hidden_variables())
 }
 
 /// Starts the nodes and waits until they form a cluster.
-async fn serve<'a>(plan: &'a Plan, log_level: Option<&str>, nodes: &mut Vec<NodeProcess<'a>>) -> Outcome {
+async fn start_all<'a>(plan: &'a Plan, args: &DevArgs, nodes: &mut Vec<NodeProcess<'a>>) -> Outcome {
     let program = std::env::current_exe().map_err(|error| {
         Error::new(ErrorKind::Internal, format!("cannot find the path of this program: {error}"))
     })?;
     for node in &plan.nodes {
         let mut arguments = vec!["broker".to_owned(), "--config".to_owned(), node.file.display().to_string()];
-        arguments.extend(log_level.iter().flat_map(|level| ["--log-level".to_owned(), (*level).to_owned()]));
-        let child = Child::start(&program, &arguments, Plan::hidden_variables(), &node.log)
+        arguments.extend(args.log_level.iter().flat_map(|level| ["--log-level".to_owned(), level.clone()]));
+        let child = Child::start(&program, &arguments, hidden_variables(args), &node.log)
             .map_err(|error| Error::failure(format!("node {} cannot be started: {error}", node.id)))?;
         nodes.push(NodeProcess { plan: node, child });
     }
+
     let clock = Clock::system();
     let until = clock.elapsed() + START_TIMEOUT;
     loop {
@@ -161,7 +208,7 @@ fn store_error(plan: &Plan, error: StartError) -> Error {
             None => format!("port {} is taken", listen.port()),
         },
         StartError::File(file) => file.to_string(),
-        _ => return run::start_error(&anyhow::Error::from(error)),
+        _ => return start_error(&anyhow::Error::from(error)),
     };
     let count = plan.nodes.len();
     let port = (plan.etcd_port - ETCD_PORT_OFFSET).saturating_add(10_000);
@@ -186,8 +233,8 @@ fn did_not_start(node: &NodePlan, what: &str) -> Error {
     error
 }
 
-/// Logs when a node ends, until a signal stops this process.
-async fn watch(nodes: &mut Vec<NodeProcess<'_>>, stop: &mut StopSignals) -> Outcome {
+/// Logs when a node ends. Returns only if it cannot.
+async fn watch(nodes: &mut Vec<NodeProcess<'_>>) -> Outcome {
     let mut child = listen_for(SignalKind::child())?;
     loop {
         nodes.retain_mut(|node| {
@@ -199,21 +246,16 @@ async fn watch(nodes: &mut Vec<NodeProcess<'_>>, stop: &mut StopSignals) -> Outc
             );
             false
         });
-        tokio::select! {
-            _ = child.recv() => {}
-            signal = stop.recv() => {
-                info!("{signal}: stopping {} nodes", nodes.len());
-                return Ok(());
-            }
-        }
+        child.recv().await;
     }
 }
 
-/// Stops all nodes at the same time; a second signal does not kill them earlier.
-async fn stop_all(nodes: &mut [NodeProcess<'_>]) {
+/// Stops all nodes at the same time; a second signal does not kill them earlier. Ephemeral data needs no clean stop.
+async fn stop_all(nodes: &mut [NodeProcess<'_>], is_ephemeral: bool) {
     let clock = Clock::system();
     let until = clock.elapsed() + STOP_TIMEOUT;
-    nodes.iter_mut().for_each(|node| node.child.terminate());
+    let stop = if is_ephemeral { Child::kill } else { Child::terminate };
+    nodes.iter_mut().for_each(|node| stop(&mut node.child));
     while nodes.iter_mut().any(|node| matches!(node.child.ended(), Ok(None))) {
         if clock.elapsed() >= until {
             warn!("nodes did not stop in {} s and are killed", STOP_TIMEOUT.as_secs());
@@ -224,14 +266,14 @@ async fn stop_all(nodes: &mut [NodeProcess<'_>]) {
 }
 
 /// The start screen: addresses, directories, and commands to try.
-fn print_screen(
+fn screen(
     plan: &Plan,
     nodes: &[NodeProcess<'_>],
     store: Option<&str>,
     ephemeral: bool,
     reused: bool,
     seconds: f64,
-) {
+) -> String {
     let state = match (ephemeral, reused) {
         (true, _) => "removed at the end",
         (_, true) => "reused",
@@ -247,7 +289,7 @@ fn print_screen(
         plan.etcd_port,
         plan.data.display(),
     );
-    text += &dev_store::line(store);
+    text += &store::line(store);
     for node in nodes {
         let NodePlan { id, port, admin_port, .. } = node.plan;
         text.push_str(&format!(
@@ -272,5 +314,5 @@ fn print_screen(
         id = victim.map_or(0, |node| node.plan.id),
         file = victim.map_or(Path::new(""), |node| &node.plan.file).display(),
     ));
-    output::without_waiting(Screen::lines(&text));
+    text
 }

@@ -1,0 +1,34 @@
+//! The calls that only Linux has, and their counterparts for macOS. Both files have the same items. The counterparts use only POSIX, so
+//! that the feature `portable` can test them on Linux.
+#![allow(unsafe_code)]
+
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
+mod linux;
+#[cfg(any(not(target_os = "linux"), feature = "portable"))]
+mod portable;
+
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
+pub use linux::*;
+#[cfg(any(not(target_os = "linux"), feature = "portable"))]
+pub use portable::*;
+
+/// Whether the counterparts are in use.
+pub const IS_PORTABLE: bool = cfg!(any(not(target_os = "linux"), feature = "portable"));
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::types::Clock;
+
+    #[tokio::test]
+    async fn timer_does_not_end_early() {
+        let timer = PreciseTimer::new().unwrap();
+        for wait in [Duration::from_millis(3), Duration::ZERO, Duration::from_millis(5)] {
+            let moment = Clock::system().elapsed() + wait;
+            timer.until(moment).await.unwrap();
+            assert!(Clock::system().elapsed() >= moment);
+        }
+    }
+}

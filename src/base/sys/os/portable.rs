@@ -1,0 +1,123 @@
+//! The counterparts of the items in `linux.rs`, which describes them. What only saves time or memory there does nothing here.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::fd::AsFd;
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
+use std::os::unix::process::CommandExt as _;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use crate::types::Clock;
+
+pub const O_NOATIME: libc::c_int = 0;
+pub const MADV_POPULATE_READ: Option<libc::c_int> = None;
+pub const MADV_COLD: Option<libc::c_int> = None;
+pub const CAN_LISTEN_ON_BOUND_PORT: bool = false;
+pub const DESCRIPTORS: &str = "/dev/fd";
+
+/// The caller then writes zeros.
+pub const fn allocate(_file: &File, _position: u64, _length: u64) -> rustix::io::Result<()> {
+    Err(rustix::io::Errno::OPNOTSUPP)
+}
+
+pub const fn reflink(_source: &File, _target: &File) -> bool {
+    false
+}
+
+pub fn mount_id(path: &Path) -> io::Result<u64> {
+    Ok(fs::metadata(path)?.dev())
+}
+
+pub fn sync_tree(directory: &Path) -> io::Result<()> {
+    fsync_entries(directory)?;
+    // On macOS only this call flushes the cache of the drive, which is too slow to do for each file.
+    File::open(directory)?.sync_all()
+}
+
+fn fsync_entries(directory: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            fsync_entries(&entry.path())?;
+        }
+        rustix::fs::fsync(File::open(entry.path())?)?;
+    }
+    Ok(())
+}
+
+pub fn send_file(socket: impl AsFd, _file: &File, _position: u64, bytes: &[u8]) -> rustix::io::Result<usize> {
+    rustix::io::write(socket, bytes)
+}
+
+/// Rust ignores SIGPIPE for the whole process.
+pub const fn send_flags(_has_more: bool) -> libc::c_int {
+    0
+}
+
+pub const fn limit_unsent(_socket: &impl AsFd, _bytes: u32) -> io::Result<()> {
+    Ok(())
+}
+
+pub fn is_socket(entry: &Path) -> bool {
+    fs::metadata(entry).is_ok_and(|metadata| metadata.file_type().is_socket())
+}
+
+pub const fn use_ordinary_pages() {}
+
+pub fn is_from_kernel(signal: &libc::siginfo_t) -> bool {
+    // SAFETY: the field is a number, which is set for all signals that a process can send.
+    unsafe { signal.si_pid() == 0 }
+}
+
+/// A shell that signals the child at the end of its input. Only this process has the other end of that pipe.
+#[derive(Debug)]
+pub struct ParentDeathSignal(Child);
+
+impl ParentDeathSignal {
+    pub fn spawn(mut command: Command) -> io::Result<(Child, Self)> {
+        let mut child = command.spawn()?;
+        let shell = Command::new("/bin/sh")
+            .args(["-c", &format!("read line; kill {}", child.id())])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .process_group(0)
+            .spawn()
+            .inspect_err(|_| kill(&mut child))?;
+        Ok((child, Self(shell)))
+    }
+
+    /// Another process may get the id of the child.
+    pub fn cancel(&mut self) {
+        kill(&mut self.0);
+    }
+}
+
+fn kill(process: &mut Child) {
+    // It may have ended already.
+    let _ = process.kill().and_then(|()| process.wait());
+}
+
+/// tokio's timer for most of a wait, and a busy loop for its end.
+#[derive(Debug)]
+pub struct PreciseTimer(Clock);
+
+impl PreciseTimer {
+    const BUSY: Duration = Duration::from_millis(2);
+
+    pub fn new() -> io::Result<Self> {
+        Ok(Self(Clock::system()))
+    }
+
+    pub async fn until(&self, moment: Duration) -> io::Result<()> {
+        if let Some(idle) = moment.checked_sub(self.0.elapsed() + Self::BUSY) {
+            tokio::time::sleep(idle).await;
+        }
+        while self.0.elapsed() < moment {
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+}

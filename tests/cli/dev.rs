@@ -1,0 +1,183 @@
+//! `ketcd dev` in the tests of an application.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::process::{Child, ChildStdout, Command, Stdio};
+
+use harness::process::{self, is_gone};
+use harness::{Broker, directory, eventually_blocking, program};
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+use tempfile::TempDir;
+
+const KINDS: [&str; 3] = ["", "--nodes 3", "--tls --sasl"];
+const FIXTURE: &str = "ketcd dev --port 0 --ephemeral -o json --exit-with-stdin";
+
+/// A machine with its own temporary directory, and with the variables of an application.
+struct Laptop(TempDir);
+
+impl Laptop {
+    fn command(&self, line: &str) -> Command {
+        let mut command = process::command("sh");
+        command.args(["-c", &format!("exec {line}")]).current_dir(self.0.path()).env("TMPDIR", self.0.path());
+        command.env("PATH", format!("{}:/usr/bin:/bin", program::path().parent().unwrap().display()));
+        command.envs([
+            ("KAFKA_NUM_PARTITIONS", "many"),
+            ("KETCD_COMMAND_CONFIG", "production.properties"),
+            ("KETCD_TIMEOUT", "120s"),
+        ]);
+        command
+    }
+
+    /// Returns the exit code, and both outputs.
+    fn run(&self, line: &str) -> (i32, String) {
+        let done = self.command(line).output().unwrap();
+        (done.status.code().unwrap(), String::from_utf8([done.stdout, done.stderr].concat()).unwrap())
+    }
+
+    fn start(&self, line: &str) -> Running {
+        let mut child = self.command(line).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        Running { output: BufReader::new(child.stdout.take().unwrap()), child }
+    }
+
+    fn folders(&self) -> usize {
+        std::fs::read_dir(self.0.path()).unwrap().count()
+    }
+}
+
+struct Running {
+    child: Child,
+    output: BufReader<ChildStdout>,
+}
+
+impl Running {
+    fn line(&mut self) -> String {
+        (&mut self.output).lines().next().expect("the program has ended").unwrap()
+    }
+
+    fn ready(&mut self) -> Value {
+        serde_json::from_str(&self.line()).unwrap()
+    }
+
+    fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.child), signal).unwrap();
+    }
+
+    /// Unlike `Child::wait`, this leaves the input open.
+    fn exit_code(&mut self) -> Option<i32> {
+        eventually_blocking("it ends", || self.child.try_wait().unwrap()).code()
+    }
+}
+
+fn pids(ready: &Value) -> Vec<Pid> {
+    let pid = |broker: &Value| Pid::from_raw(broker["pid"].as_i64().unwrap().try_into().unwrap()).unwrap();
+    ready["brokers"].as_array().unwrap().iter().map(pid).collect()
+}
+
+#[test]
+fn command_gets_the_brokers_and_its_own_variables_and_decides_the_exit_code() {
+    let laptop = Laptop(directory());
+    let script = "echo $KAFKA_NUM_PARTITIONS | ketcd topic produce t -p 2; ketcd topic consume t --from start -n 1 -b $KAFKA_BOOTSTRAP_SERVERS; exit 7";
+    for kind in KINDS {
+        let (code, text) = laptop.run(&format!("ketcd dev {kind} --topic t:3 -- sh -c '{script}'"));
+        assert!(code == 7 && text.starts_with("many\n"), "{kind}: {text}");
+        assert_eq!(laptop.folders(), 0);
+    }
+
+    assert_eq!(laptop.run("ketcd dev -- no-such-program").0, 127);
+    assert_eq!(laptop.run("ketcd dev -- sh -c 'kill -9 $$'").0, 137);
+}
+
+#[test]
+fn topic_that_cannot_be_created_fails_the_start() {
+    let laptop = Laptop(directory());
+    for kind in KINDS {
+        let (code, text) = laptop.run(&format!("ketcd dev {kind} --topic t:1:4 -- touch has-run"));
+        assert!(code == 1 && text.contains("--topic t cannot be created"), "{kind}: {text}");
+        assert_eq!(laptop.folders(), 0);
+    }
+}
+
+#[test]
+fn signal_goes_to_the_command_which_can_still_use_the_broker() {
+    let laptop = Laptop(directory());
+    let mut running = laptop.start(r#"ketcd dev -- sh -c 'trap "ketcd topic create t && exit 5" TERM; echo; while sleep 0.1; do :; done'"#);
+    running.line();
+    running.signal(Signal::TERM);
+    assert_eq!(running.exit_code(), Some(5));
+}
+
+/// `setsid` takes the command off the terminal, so it gets only the signals that are passed on.
+#[test]
+fn ctrl_c_which_the_terminal_sends_to_both_is_not_passed_on() {
+    let laptop = Laptop(directory());
+    let script = "trap 'exit 2' INT; trap 'echo alive' USR1; echo started $PPID; while sleep 0.1; do :; done";
+    std::fs::write(laptop.0.path().join("command"), script).unwrap();
+    let mut terminal =
+        laptop.start("script -qec 'exec ketcd dev --log-level error -- setsid sh command' /dev/null");
+    let ketcd = Pid::from_raw(terminal.line().rsplit(' ').next().unwrap().parse().unwrap()).unwrap();
+
+    terminal.child.stdin.as_ref().unwrap().write_all(b"\x03\n").unwrap();
+    assert_eq!(terminal.line(), "^C");
+    kill_process(ketcd, Signal::USR1).unwrap();
+    assert_eq!(terminal.line(), "alive");
+
+    kill_process(ketcd, Signal::INT).unwrap();
+    assert_eq!(terminal.exit_code(), Some(2));
+}
+
+#[test]
+fn fixture_serves_until_its_input_closes_also_without_a_killed_node() {
+    let laptop = Laptop(directory());
+    for kind in KINDS {
+        let mut running = laptop.start(&format!("{FIXTURE} {kind} --topic t"));
+        let ready = running.ready();
+        if let [_, _, third] = pids(&ready)[..] {
+            kill_process(third, Signal::KILL).unwrap();
+        }
+
+        let mut produce = vec!["topic", "produce", "t", "-b", ready["bootstrap"].as_str().unwrap()];
+        produce.extend(ready["java_config"].as_str().iter().flat_map(|file| ["--command-config", file]));
+        program::run_with(&produce, "a\n").ok();
+
+        assert!(running.child.wait().unwrap().success());
+        assert!(pids(&ready).into_iter().all(is_gone));
+        assert_eq!(laptop.folders(), 0);
+    }
+}
+
+#[test]
+fn data_is_removed_at_sighup_and_by_the_next_start_after_sigkill() {
+    let laptop = Laptop(directory());
+    let mut killed = laptop.start(FIXTURE);
+    killed.ready();
+    let mut hung_up = laptop.start(&format!("env --default-signal=HUP {FIXTURE}"));
+    hung_up.ready();
+    killed.signal(Signal::KILL);
+    killed.exit_code();
+    assert_eq!(laptop.folders(), 2);
+
+    assert_eq!(laptop.run("ketcd dev -- true").0, 0);
+    assert_eq!(laptop.folders(), 1);
+    hung_up.signal(Signal::HUP);
+    assert_eq!((hung_up.exit_code(), laptop.folders()), (Some(0), 0));
+}
+
+#[test]
+fn ignored_sighup_stays_ignored_for_broker_and_command() {
+    let (code, text) =
+        Laptop(directory()).run("nohup ketcd dev -- sh -c 'kill -HUP $PPID $$; ketcd topic create t'");
+    assert_eq!(code, 0, "{text}");
+}
+
+#[test]
+fn names_that_differ_only_in_case_are_refused_where_folders_ignore_it() {
+    let data = directory();
+    let mut broker = Broker::dev(data.path(), &[]).started();
+    broker.run(&["topic", "create", "orders", "Orders"]).ok();
+    broker.stop();
+
+    // Such a file system shows the lock under this name too.
+    std::fs::write(data.path().join(".LOCK"), "").unwrap();
+    broker.start();
+    assert!(broker.run(&["topic", "create", "ORDERS"]).stderr.contains("ignores case"));
+}

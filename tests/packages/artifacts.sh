@@ -1,0 +1,33 @@
+#!/usr/bin/env bash
+# artifacts.sh FOLDER: installs the archive and the wheel of `make release-program` outside of the checkout, and tries both.
+# shellcheck source=tests/setup/lib.sh
+. "$(dirname "$0")/../setup/lib.sh"
+version=$(sed -n 's/^version = "\(.*\)"/\1/p' "$repository/Cargo.toml")
+artifacts=$(realpath "$1")
+need_package ip iproute2
+need_package dnsmasq dnsmasq-base
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+cd "$work"
+
+python3 -c 'import ensurepip' 2>/dev/null || apt_install python3-venv
+python3 -m venv venv
+venv/bin/pip install --quiet --no-index --find-links "$artifacts" "ketcd==$version"
+"$repository/tests/packages/try.sh" venv/bin/ketcd
+
+mkdir -p root/{etc,tmp}
+tar -xf "$artifacts/ketcd-$version-linux-$(uname -m).tar.gz" -C root
+"$repository/tests/packages/try.sh" root/ketcd
+
+# This root has no libraries. A lookup that obeyed its nsswitch.conf would end at the module that is missing.
+echo 'hosts: mdns4_minimal [UNAVAIL=return] files dns' >root/etc/nsswitch.conf
+echo '127.0.0.1 in-file.test' >root/etc/hosts
+echo 'nameserver 127.0.0.1' >root/etc/resolv.conf
+consumed=$(TMPDIR=/tmp unshare --map-root-user --net --pid --fork sh -ec '
+    ip link set lo up
+    dnsmasq --no-daemon --conf-file --no-resolv --local=/test/ --host-record=in-dns.test,127.0.0.1 2>/dev/null &
+    echo hi | chroot root /ketcd dev --data data --port 9092 -- /ketcd topic produce t -b in-file.test:9092
+    timeout 120 sh -c "until ss -lnu | grep -q :53; do sleep 0.1; done"
+    chroot root /ketcd dev --data data --port 9092 -- /ketcd topic consume t --from start -n 1 -b in-dns.test:9092')
+[ "$consumed" = hi ] || fail "in a root without libraries, the consumer has read '$consumed'"
+echo "ok: the program runs and finds hosts in a root without libraries"
