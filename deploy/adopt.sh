@@ -5,6 +5,7 @@ set -euo pipefail
 usage() {
     cat >&2 <<END
 usage: adopt.sh prepare NAMESPACE NAME SERVICE POD...   while Kafka runs: saves its settings, and prints values for the chart
+       adopt.sh values NAMESPACE NAME                   prints those values again
        adopt.sh rebind NAMESPACE NAME                   after its stop: gives its volumes to ketcd, and frees the name SERVICE
        adopt.sh undo NAMESPACE NAME                     after helm uninstall: gives both back
 NAME is the release of ketcd, SERVICE is Kafka's bootstrap Service, and POD... are all its brokers.
@@ -43,7 +44,7 @@ variables_of() { in_pod "$1" cat /proc/1/environ | tr '\0' '\n'; }
 properties_of() {
     local text variables value placeholder='\$\{(strimzienv|env):([A-Za-z0-9_]+)\}'
     text=$(in_pod "$1" cat /tmp/strimzi.properties 2>/dev/null || in_pod "$1" cat /opt/bitnami/kafka/config/server.properties) ||
-        die "$1 is no running broker of Strimzi or of Bitnami's chart"
+        die "$1 is no running broker of Strimzi or of Bitnami's chart; after the stop, use: adopt.sh values $namespace $name"
     variables=$(variables_of "$1") || exit
     while [[ $text =~ $placeholder ]]; do
         value=$(setting "${BASH_REMATCH[2]}" <<<"$variables")
@@ -156,13 +157,16 @@ prepare() {
     for pod in "$@"; do describe_broker "$pod"; done | sort -n >"$work/brokers"
     [ -z "$(uniq -d "$work/brokers")" ] || die "a pod is named twice"
     save_settings "$1"
+    [ "$(setting 'remote\.log\.storage\.system\.enable' <"$work/server.properties")" != true ] ||
+        die "Kafka has tiered storage, whose topics cannot be adopted: use MirrorMaker"
     touch "$work/service"
     [ "$service" = - ] || save_service "$service"
     allow_zookeeper "$1" >&2
+    print_values "$@" >"$work/values.yaml"
 
     kubectl delete secret "$secret" --ignore-not-found >&2
     kubectl create secret generic "$secret" --from-file="$work" >&2
-    print_values "$@"
+    saved values.yaml
 }
 
 # check_claims ID VOLUME FROM TO: no pod may use the claim FROM, and neither claim may have another volume.
@@ -235,6 +239,7 @@ case $step in
         [ $# -ge 2 ] || usage
         prepare "$@"
         ;;
+    values) saved values.yaml ;;
     rebind | undo)
         for_each_volume check_claims
         for_each_volume move_volume

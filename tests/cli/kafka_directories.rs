@@ -76,6 +76,13 @@ fn old_logs_are_removed_only_if_the_new_directory_has_all_and_was_served() {
         |new: &Broker| ketcd(&["adopt", "--remove-old", "--yes", "--data", new.data().to_str().unwrap()]).1;
 
     let unserved = adopt();
+    // A loop of links cannot be read even by root.
+    let meta = old.path().join("meta.properties");
+    fs::rename(&meta, old.path().join("aside")).unwrap();
+    std::os::unix::fs::symlink(&meta, &meta).unwrap();
+    assert!(Broker::on_etcd(unserved.data(), "embedded", &[]).fails_to_start(78).contains("cannot be read"));
+    fs::rename(old.path().join("aside"), &meta).unwrap();
+
     let mut outdated = adopt();
     assert!(remove(&outdated).contains("no broker has served"));
     outdated.start();
@@ -104,15 +111,27 @@ fn old_logs_are_removed_only_if_the_new_directory_has_all_and_was_served() {
 }
 
 #[test]
-fn settings_are_checked_without_directories_or_zookeeper() {
+fn settings_are_checked_without_directories() {
     let home = directory();
     let path = home.path().join("server.properties");
-    fs::write(&path, "zookeeper.connect=127.0.0.1:1\nlog.retention.hours=2160\nnum.partitions=6\n").unwrap();
+    fs::write(&path, "process.roles=broker\nbroker.rack=a\nlog.retention.hours=2160\nnum.partitions=6\n")
+        .unwrap();
     let check =
         |setting| ketcd(&["adopt", "--check", "--kafka-config", path.to_str().unwrap(), "--set", setting]);
 
     let (code, text) = check("num.partitions=6");
     assert!(code == 1 && text.contains("set log.retention.ms=7776000000"), "{text}");
     let (code, text) = check("log.retention.ms=7776000000");
-    assert!(code == 0 && text.contains("setting num.partitions"), "{text}");
+    assert!(
+        code == 0 && text.contains("setting num.partitions") && text.contains("setting broker.rack"),
+        "{text}"
+    );
+
+    fs::write(&path, "process.roles=broker\nremote.log.storage.system.enable=true").unwrap();
+    let (code, text) = check("num.partitions=1");
+    assert!(code == 1 && text.contains("would be left out"), "{text}");
+
+    let ports = harness::Ports::reserve();
+    fs::write(&path, format!("zookeeper.connect={}", ports.address())).unwrap();
+    assert!(check("num.partitions=1").1.contains("ZooKeeper cannot be read"));
 }

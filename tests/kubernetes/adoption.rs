@@ -173,6 +173,12 @@ fn volumes_of_strimzi_are_adopted_and_freed() {
     let cluster = &shop.cluster;
     cluster.kubectl("get networkpolicy ketcd-adopt");
 
+    // The shell empties the file of a step that is repeated too late.
+    assert!(shop.step("adopt.sh prepare", "").unwrap_err().contains("adopt.sh values"));
+    assert!(shop.step("adopt.sh rebind", "").unwrap_err().contains("would begin an empty cluster"));
+    let values = run("deploy/adopt.sh", &["values", STRIMZI.namespace, "ketcd"]);
+    fs::write(shop.home.path().join("values.yaml"), values).unwrap();
+
     shop.step("adopt.sh rebind", r"--set 'config.log\.retention\.hours=1'").unwrap();
     until_says("set log.retention.ms=7776000000", || cluster.attempt("logs ketcd-0 -c adopt"));
     helm(cluster, &format!(r"{UPGRADE} --set-string config.log\.retention\.ms=7776000000"));

@@ -25,6 +25,13 @@ pub struct ReplicaLog {
     pub high_watermark: Offset,
 }
 
+impl ReplicaLog {
+    /// It is greater for a newer copy.
+    const fn extent(&self) -> (LeaderEpoch, Offset) {
+        (self.leader_epoch, self.end)
+    }
+}
+
 /// The logs of all partitions, by broker.
 pub type ReplicaLogs = BTreeMap<(TopicId, i32), BTreeMap<BrokerId, ReplicaLog>>;
 
@@ -41,8 +48,8 @@ pub struct Difference {
 #[derive(Debug, Default)]
 struct Adopted {
     assignment: Vec<Vec<BrokerId>>,
-    /// In-sync replicas, where they are not all replicas.
-    in_sync: Vec<(i32, Vec<BrokerId>)>,
+    /// The states of the partitions in which not all replicas are in sync, without their leader epoch.
+    states: Vec<(i32, PartitionImage)>,
     leader_epoch: i32,
 }
 
@@ -74,7 +81,7 @@ pub fn adopt(
     }
     let mut left_out = BTreeSet::new();
     for topic in image.topics.values().filter(|topic| !topic.deleting) {
-        match adopt_topic(topic, logs, &mut differences) {
+        match adopt_topic(topic, logs, is_adopted, &mut differences) {
             Ok(adopted) => put_topic(backup, &image, topic, adopted),
             Err(why) => {
                 left_out.insert(topic.name.clone());
@@ -108,6 +115,7 @@ fn dropped_replicas(image: &ClusterImage, broker: BrokerId) -> Difference {
 fn adopt_topic(
     topic: &TopicImage,
     logs: &ReplicaLogs,
+    is_adopted: impl Fn(&BrokerId) -> bool,
     differences: &mut Vec<Difference>,
 ) -> Result<Adopted, String> {
     let mut adopted = Adopted::default();
@@ -119,10 +127,12 @@ fn adopt_topic(
                 replicas.join(" and ")
             ));
         };
-        let preferred = partition.replicas.iter().filter(|id| copies.contains_key(id));
+        // A broker that stopped before the topic was created has no log yet.
+        let preferred = partition.replicas.iter().filter(|id| is_adopted(id));
         let others = copies.keys().filter(|id| !partition.replicas.contains(id));
         let replicas: Vec<BrokerId> = preferred.chain(others).copied().collect();
         let (in_sync, why) = in_sync(partition, copies);
+        let is_complete = why.is_none() && is_newest(&in_sync, copies);
         if let Some(why) = why {
             differences.push(Difference { what: format!("{}-{index}", topic.name), why });
         }
@@ -131,7 +141,7 @@ fn adopt_topic(
             adopted.leader_epoch.max(newest.max(partition.leader_epoch.get()).saturating_add(1));
         let in_sync: Vec<BrokerId> = replicas.iter().filter(|id| in_sync.contains(id)).copied().collect();
         if in_sync != replicas {
-            adopted.in_sync.push((index, in_sync));
+            adopted.states.push((index, state(&replicas, &in_sync, is_complete)));
         }
         adopted.assignment.push(replicas);
     }
@@ -146,7 +156,7 @@ fn in_sync(
 ) -> (Vec<BrokerId>, Option<String>) {
     let committed = copies.values().map(|copy| copy.high_watermark).max().unwrap_or_default();
     let best_of = |members: &[BrokerId]| {
-        let extent = |id: &BrokerId| copies.get(id).map(|copy| (copy.leader_epoch, copy.end));
+        let extent = |id: &BrokerId| copies.get(id).map(ReplicaLog::extent);
         let best = members.iter().filter_map(extent).max();
         let equal = members.iter().filter(|id| best.is_some() && extent(id) == best).copied().collect();
         (best.map(|(_, end)| end), equal)
@@ -170,21 +180,34 @@ fn in_sync(
     (members, Some(why))
 }
 
+fn is_newest(members: &[BrokerId], copies: &BTreeMap<BrokerId, ReplicaLog>) -> bool {
+    let newest = copies.values().map(ReplicaLog::extent).max();
+    members.iter().all(|id| copies.get(id).map(ReplicaLog::extent) == newest)
+}
+
+const fn entry(id: BrokerId) -> ReplicaEntry {
+    ReplicaEntry { id, epoch: EPOCH }
+}
+
+/// The followers of a leader that succeeds itself set aside what it lacks, and health warns of a loss (rule F3). If the ISR `is_complete`,
+/// that is only the uncommitted tail of an earlier leader, which Kafka would truncate too. The state then names no leader.
+fn state(replicas: &[BrokerId], in_sync: &[BrokerId], is_complete: bool) -> PartitionImage {
+    let first = in_sync.first().copied();
+    PartitionImage {
+        replicas: replicas.to_vec(),
+        leader: first.filter(|_| !is_complete).map(entry),
+        last_known_leader: first.filter(|_| is_complete),
+        isr: in_sync.iter().copied().map(entry).collect(),
+        why: "adopted".to_owned(),
+        ..PartitionImage::default()
+    }
+}
+
 fn put_topic(backup: &mut Backup, image: &ClusterImage, topic: &TopicImage, adopted: Adopted) {
-    let entry = |id: BrokerId| ReplicaEntry { id, epoch: EPOCH };
     let brokers: BTreeSet<BrokerId> = adopted.assignment.iter().flatten().copied().collect();
     let leader_epoch = LeaderEpoch(adopted.leader_epoch);
-    for (index, in_sync) in adopted.in_sync {
-        let replicas = usize::try_from(index).ok().and_then(|at| adopted.assignment.get(at)).cloned();
-        let partition = PartitionImage {
-            replicas: replicas.unwrap_or_default(),
-            leader: in_sync.first().copied().map(entry),
-            leader_epoch,
-            isr: in_sync.into_iter().map(entry).collect(),
-            why: "adopted".to_owned(),
-            ..PartitionImage::default()
-        };
-        backup.put(&Key::Partition(topic.id, index), partition);
+    for (index, state) in adopted.states {
+        backup.put(&Key::Partition(topic.id, index), PartitionImage { leader_epoch, ..state });
     }
     let created_ms = image.topic_values.get(&topic.id).map_or(backup.taken_ms, |value| value.created_ms);
     let value = TopicValue {
@@ -204,6 +227,8 @@ fn put_topic(backup: &mut Backup, image: &ClusterImage, topic: &TopicImage, adop
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::metadata::keys::ClusterValue;
+    use crate::types::TopicName;
 
     fn log(epoch: i32, end: i64, high_watermark: i64) -> ReplicaLog {
         let offset = |raw| Offset::new(raw).unwrap();
@@ -228,6 +253,43 @@ mod tests {
         let logs = [(1, log(3, 10, 10)), (2, log(3, 12, 10)), (3, log(3, 12, 9))];
         assert_eq!(chosen(&[1, 2, 3], &logs), (vec![2, 3], None));
         assert_eq!(chosen(&[1], &logs), (vec![1], None), "it has all committed records");
+    }
+
+    /// The state of a partition on the brokers 1 to 3, of which 2 is in sync and 3 has no log.
+    fn adopted_state(first: ReplicaLog, second: ReplicaLog) -> PartitionImage {
+        let brokers = [1, 2, 3].map(BrokerId);
+        let id = TopicId::new(Uuid::from_u128(7)).unwrap();
+        let mut backup = Backup::new(ClusterValue::new("c".to_owned(), 0), 1, 0);
+        let topic = TopicImage {
+            id,
+            name: TopicName::new("t").unwrap(),
+            mod_revision: 1,
+            deleting: false,
+            partitions: Vec::new(),
+        };
+        let states = vec![(0, state(&brokers, &[BrokerId(2)], false))];
+        put_topic(
+            &mut backup,
+            &ClusterImage::default(),
+            &topic,
+            Adopted { assignment: vec![brokers.into()], states, leader_epoch: 4 },
+        );
+
+        let logs = [((id, 0), [(BrokerId(1), first), (BrokerId(2), second)].into())].into();
+        adopt(&mut backup, &logs, &brokers.map(|broker| (broker, Uuid::nil())).into());
+        PartitionImage::clone(backup.image().topics[&id].partition(0).unwrap())
+    }
+
+    #[test]
+    fn tail_is_set_aside_only_if_no_later_leader_has_replaced_it() {
+        assert_eq!(adopted_state(log(3, 101, 100), log(4, 100, 100)).leader, None);
+        assert_eq!(adopted_state(log(5, 101, 100), log(4, 100, 100)).leader, Some(entry(BrokerId(2))));
+    }
+
+    #[test]
+    fn broker_without_a_log_stays_a_replica() {
+        let state = adopted_state(log(4, 0, 0), log(4, 1, 1));
+        assert_eq!((state.replicas.len(), state.isr.len()), (3, 1));
     }
 
     #[test]

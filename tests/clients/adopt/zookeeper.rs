@@ -309,6 +309,7 @@ fn moves_under_running_clients(version: &'static str) {
     );
 
     check_records(&cluster, &clients);
+    assert_eq!(cluster.ketcd("topic strays -o plain", ""), "");
     assert_eq!((cluster.state(), cluster.read("state")), before);
     let denied = ends_with(1, &format!("topic describe bulk --command-config {}", cluster.path("alice")));
     assert_contains(&denied, &["ACL"]);

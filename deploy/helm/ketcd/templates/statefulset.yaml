@@ -1,5 +1,9 @@
 {{- include "ketcd.defaults" . -}}
 {{- if .Values.enabled }}
+{{- $secret := printf "%s-adopt" (include "ketcd.fullname" .) }}
+{{- if and .Release.IsInstall (not (.Values.adopt).enabled) (lookup "v1" "Secret" .Release.Namespace $secret) }}
+{{- fail (printf "an adoption is prepared, and these values would begin an empty cluster on Kafka's volumes: use those that `deploy/adopt.sh values` prints, or delete the Secret %s" $secret) }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:

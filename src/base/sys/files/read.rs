@@ -70,6 +70,11 @@ pub fn exists(path: &Path) -> bool {
     path.exists()
 }
 
+/// Unlike `!exists`, this is false for a path that this user may not look at.
+pub fn is_absent(path: &Path) -> bool {
+    matches!(path.try_exists(), Ok(false))
+}
+
 /// The entries of a directory in the order of their names: the path, and whether it is a directory itself.
 pub fn directory(path: &Path) -> io::Result<Vec<(PathBuf, bool)>> {
     let mut entries = Vec::new();

@@ -32,6 +32,12 @@ pub fn reflink(source: &File, target: &File) -> bool {
     rustix::fs::ioctl_ficlone(target, source).is_ok()
 }
 
+/// False for the common file systems that never have them.
+pub fn may_have_reflinks(path: &Path) -> bool {
+    !rustix::fs::statfs(path)
+        .is_ok_and(|stat| [libc::EXT4_SUPER_MAGIC, libc::TMPFS_MAGIC].contains(&stat.f_type))
+}
+
 /// 0 before Linux 5.8.
 pub fn mount_id(path: &Path) -> io::Result<u64> {
     Ok(statx(CWD, path, AtFlags::empty(), StatxFlags::MNT_ID)?.stx_mnt_id)

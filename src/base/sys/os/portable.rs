@@ -26,6 +26,10 @@ pub const fn reflink(_source: &File, _target: &File) -> bool {
     false
 }
 
+pub const fn may_have_reflinks(_path: &Path) -> bool {
+    false
+}
+
 pub fn mount_id(path: &Path) -> io::Result<u64> {
     Ok(fs::metadata(path)?.dev())
 }

@@ -41,15 +41,16 @@ impl OldDirectory {
         )
     }
 
-    /// Those that still exist. `None` if no adoption has written the directory `new`.
+    /// Those that may still exist. `None` if no adoption has written the directory `new`.
     pub fn read_all(new: &Path) -> io::Result<Option<Vec<Self>>> {
         let Some(bytes) = small_file::read_if_present(&new.join(ADOPTED_FILE))? else { return Ok(None) };
         let json = checksum::strip(TITLE, &bytes)
             .ok_or_else(|| io::Error::other(format!("{ADOPTED_FILE} is damaged")))?;
         let mut directories: Vec<Self> = serde_json::from_slice(json)?;
         // The new directory may have been moved to the place of an old one.
-        directories
-            .retain(|old| read::exists(&old.path.join(META_PROPERTIES)) && !read::is_within(&old.path, new));
+        directories.retain(|old| {
+            !read::is_absent(&old.path.join(META_PROPERTIES)) && !read::is_within(&old.path, new)
+        });
         Ok(Some(directories))
     }
 

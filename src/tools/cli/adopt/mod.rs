@@ -51,7 +51,7 @@ pub struct AdoptArgs {
     /// Do it; without this option, only the plan is printed
     #[arg(long)]
     yes: bool,
-    /// Only compare the settings with --kafka-config; Kafka may still run
+    /// Only compare the settings with --kafka-config, and try to read ZooKeeper; Kafka may still run
     #[arg(long, requires = "kafka_config", conflicts_with_all = ["directories", "data", "yes", "part", "wait", "join", "remove_old"])]
     check: bool,
     /// Take over one broker of a cluster on several machines, and write a file that describes it: ketcd-part
@@ -111,7 +111,7 @@ impl AdoptArgs {
 /// Runs the command.
 pub async fn run(args: AdoptArgs) -> Outcome {
     match &args.data {
-        None if args.check => args.settings.print_check(args.output),
+        None if args.check => check(&args).await,
         None => in_etcd::join(&args).await,
         Some(data) if args.remove_old => old_directories::remove(data, args.yes),
         Some(data) if args.wait => in_etcd::wait(&args, data).await,
@@ -120,6 +120,11 @@ pub async fn run(args: AdoptArgs) -> Outcome {
         }
         Some(data) => adopt(&args, data).await,
     }
+}
+
+async fn check(args: &AdoptArgs) -> Outcome {
+    args.settings.print_check(args.output)?;
+    args.zookeeper.check(args.settings.kafka_config.as_deref()).await
 }
 
 async fn adopt(args: &AdoptArgs, data: &Path) -> Outcome {

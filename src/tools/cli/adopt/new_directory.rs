@@ -43,6 +43,7 @@ impl NewDirectory {
         create_for_owner_of(old.first().map_or(data, PathBuf::as_path), data).map_err(failed)?;
         let lock = lock_to_change(data)?;
         check_unused(data)?;
+        old.iter().try_for_each(|path| check_readable(path, data))?;
 
         let volume = Volume::open(data).map_err(failed)?;
         empty(&volume).and_then(|()| mark_unfinished(&volume)).map_err(failed)?;
@@ -119,6 +120,22 @@ impl Drop for NewDirectory {
             Ok(()) => message!("everything that was written is removed again"),
             Err(error) => message!("remove {} yourself: {error}", self.volume.root().display()),
         }
+    }
+}
+
+/// By now, root has become the owner of the new directory.
+fn check_readable(old: &Path, data: &Path) -> Outcome {
+    match read::directory(old) {
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+            Err(Error::failure("the owner of the new directory may not read the old one")
+                .at(old.display())
+                .help(format!(
+                    "give it the same group: chgrp --reference {} {}",
+                    old.display(),
+                    data.display()
+                )))
+        }
+        _ => Ok(()),
     }
 }
 

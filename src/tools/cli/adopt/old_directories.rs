@@ -35,7 +35,8 @@ fn check_unchanged(old: &OldDirectory, data: &Path) -> Outcome {
         "a broker has used this directory since it was adopted: it may have records that {data} lacks"
     ))
     .at(old.path.display())
-    .help(format!("keep both: the records that ketcd has got are only in {data}"))
+    .help(format!("keep {data}: only it has the records that ketcd has got"))
+    .help("if no client has written to the old broker since, you can delete the old directory yourself")
     .help("another adoption needs a new directory, and an empty etcd"))
 }
 

@@ -12,9 +12,9 @@ use crate::log::adopt::{SourceDirectory, SourceLog, is_unfinished};
 use crate::metadata::backup::Backup;
 use crate::metadata::image::ClusterImage;
 use crate::migration::replicas::{self, Difference, ReplicaLog, ReplicaLogs};
-use crate::sys::Volume;
 use crate::sys::files::owner::{owner_of, owner_of_new_files};
 use crate::sys::files::read;
+use crate::sys::{Volume, may_have_reflinks};
 use crate::types::words::bytes;
 use crate::types::{BrokerId, LeaderEpoch, Offset, TopicId, ids};
 
@@ -112,13 +112,13 @@ impl Plan {
 
     /// The bytes that hard links cannot share. With reflinks, fewer may be copied.
     pub fn copy_bytes(&self, broker: BrokerId) -> u64 {
-        let of_directory = |old: &SourceDirectory| {
-            let can_link = have_same(Volume::device_id, old.path(), &self.data)
-                && have_same(Volume::mount_id, old.path(), &self.data)
-                && new_owner(old.path(), &self.data).is_none();
-            self.bytes_to_write(old, can_link)
-        };
-        self.original.directories_of(broker).map(of_directory).sum()
+        self.original.directories_of(broker).map(|old| self.bytes_to_write(old, self.can_link(old))).sum()
+    }
+
+    fn can_link(&self, old: &SourceDirectory) -> bool {
+        have_same(Volume::device_id, old.path(), &self.data)
+            && have_same(Volume::mount_id, old.path(), &self.data)
+            && new_owner(old.path(), &self.data).is_none()
     }
 
     fn bytes_to_write(&self, old: &SourceDirectory, is_shared: bool) -> u64 {
@@ -135,8 +135,10 @@ impl Plan {
         let Some(parent) = existing(&self.data) else { return Ok(()) };
         let space = Volume::open(parent).and_then(|volume| volume.space());
         let space = space.map_err(|error| Error::failure(error.to_string()).at(parent.display()))?;
-        let of_directory =
-            |old| self.bytes_to_write(old, have_same(Volume::device_id, old.path(), &self.data));
+        let of_directory = |old: &SourceDirectory| {
+            let may_reflink = may_have_reflinks(parent) && have_same(Volume::device_id, old.path(), parent);
+            self.bytes_to_write(old, may_reflink || self.can_link(old))
+        };
         let need: u64 = self.original.directories.iter().map(of_directory).sum();
         if space.usable_bytes < need {
             return Err(Error::failure(format!(
@@ -145,7 +147,7 @@ impl Plan {
                 bytes(space.usable_bytes)
             ))
             .at(self.data.display())
-            .help("a new directory on the file system of the old one shares its files, except those with old message formats"));
+            .help("a new directory with the mount and the owner of the old one shares its files, except those with old message formats"));
         }
         Ok(())
     }

@@ -16,6 +16,8 @@ use crate::migration::replicas::Difference;
 const OLD_ADDRESS_KEYS: [&str; 4] = ["port", "host.name", "advertised.port", "advertised.host.name"];
 /// Kafka 4 has lowered its default.
 const FUTURE_TIMESTAMPS: &str = "log.message.timestamp.after.max.ms";
+const TIERED: &str = "remote.log.storage.system.enable";
+const RACK: &str = "broker.rack";
 
 #[derive(Debug, clap::Args)]
 pub struct SettingsArgs {
@@ -59,6 +61,9 @@ impl SettingsArgs {
         let (new, problems) = config::inspect(&self.of_ketcd());
         refuse_any(problems, |problem| problem.severity == Severity::Error)?;
 
+        if old.boolean(TIERED) {
+            return Err(tiered().at(path.display()));
+        }
         let regressions = compare::regressions(&old, &new, dynamic);
         if !regressions.is_empty() {
             return Err(refusal(regressions).at(path.display()));
@@ -72,8 +77,19 @@ impl SettingsArgs {
             what: format!("setting {FUTURE_TIMESTAMPS}"),
             why: "timestamps more than an hour ahead are refused, which Kafka before 4.0 accepts".to_owned(),
         });
-        Ok(changed.chain(left_out).chain(timestamps).collect())
+        let has_rack = |settings: &Settings| settings.text(RACK).is_some_and(|rack| !rack.is_empty());
+        let rack = (has_rack(&old) && !has_rack(&new)).then(|| Difference {
+            what: format!("setting {RACK}"),
+            why: "left out: new and moved replicas are not spread over racks".to_owned(),
+        });
+        Ok(changed.chain(left_out).chain(timestamps).chain(rack).collect())
     }
+}
+
+fn tiered() -> Error {
+    Error::failure("Kafka has tiered storage: topics with remote.storage.enable would be left out, with all their records")
+        .help("move such a cluster with MirrorMaker")
+        .help(format!("if you need no such topic, remove {TIERED} from this file"))
 }
 
 fn unchecked() -> Difference {

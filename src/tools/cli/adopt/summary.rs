@@ -46,7 +46,7 @@ impl BrokerSummary {
         Self {
             id: broker.get(),
             directories: directories().map(|it| it.path().display().to_string()).collect(),
-            was_stopped_cleanly: directories().all(|it| it.was_clean),
+            was_stopped_cleanly: directories().all(|it| it.was_clean || it.logs.is_empty()),
             logs: directories().map(|it| it.logs.len()).sum(),
             size_bytes: plan.logs_of(broker).map(|(_, log)| log.size_bytes()).sum(),
             copy_bytes: plan.copy_bytes(broker),

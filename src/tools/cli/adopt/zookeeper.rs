@@ -11,7 +11,7 @@ use crate::cli::config::{load_options, read_properties};
 use crate::cli::prelude::*;
 use crate::config::{Mode, parse_address};
 use crate::log::adopt::{KafkaMode, only_used_by_kafka};
-use crate::migration::zookeeper::{self, SUBTREES, Znodes, ZooKeeperCluster};
+use crate::migration::zookeeper::{self, Refusal, SUBTREES, Znodes, ZooKeeperCluster};
 use crate::net::{self, relay::Relay};
 use crate::security::client::{ClientSecurity, ClientSettings};
 use crate::security::sasl::jaas::JaasLocation;
@@ -51,6 +51,23 @@ impl ZooKeeperArgs {
             return Ok(None);
         }
 
+        self.read_with(kafka_config, zookeeper::read).await
+    }
+
+    /// Finds a wrong address or login while the brokers still run.
+    pub async fn check(&self, kafka_config: Option<&Path>) -> Outcome {
+        let check = |znodes: &Znodes| match zookeeper::read(znodes) {
+            Ok(_) | Err(Refusal::Registered(_)) => Ok(()),
+            Err(refusal) => Err(refusal),
+        };
+        self.read_with(kafka_config, check).await.map(drop)
+    }
+
+    async fn read_with<T>(
+        &self,
+        kafka_config: Option<&Path>,
+        interpret: fn(&Znodes) -> Result<T, Refusal>,
+    ) -> Outcome<Option<T>> {
         let mut properties = Properties::new();
         for file in [kafka_config, self.zookeeper_config.as_deref()].into_iter().flatten() {
             properties.extend(read_properties(file, |key| {
@@ -62,8 +79,7 @@ impl ZooKeeperArgs {
         };
 
         let znodes = copy_znodes(address, &properties).await?;
-        let cluster = zookeeper::read(&znodes);
-        cluster
+        interpret(&znodes)
             .map(Some)
             .map_err(|refusal| Error::failure(refusal.to_string()).at(address).help(refusal.repair()))
     }

@@ -19,22 +19,34 @@ pub fn check_log_dirs(options: &LoadOptions) -> Outcome {
 /// Refuses the first start on an adoption that is outdated. Later starts only warn, because both directories have records of their own
 /// by then. So does `ketcd dev`, which may try a copy while Kafka serves again.
 pub fn check_current(directory: &Path, mode: Mode) -> Outcome {
-    // The broker's user may have no access to the old directories.
-    let old = OldDirectory::read_all(directory).ok().flatten().unwrap_or_default();
-    let Some(used) = old.iter().find(|old| old.was_used_again().unwrap_or(false)) else { return Ok(()) };
+    let is_first_start = mode != Mode::Dev && !read::exists(&directory.join(backup::FILE_NAME));
+    let accept = format!("remove {}, and start again", directory.join(ADOPTED_FILE).display());
 
-    let why = format!(
-        "a broker has used {} since it was adopted: it may have records that {} lacks",
-        used.path.display(),
-        directory.display()
-    );
-    if mode == Mode::Dev || read::exists(&directory.join(backup::FILE_NAME)) {
-        message!("warning: {why}");
-        return Ok(());
+    for old in OldDirectory::read_all(directory).ok().flatten().unwrap_or_default() {
+        let path = old.path.display();
+        let used = format!(
+            "a broker has used {path} since it was adopted: it may have records that {} lacks",
+            directory.display()
+        );
+        match old.was_used_again() {
+            Ok(true) if is_first_start => {
+                return Err(Error::new(ErrorKind::InvalidConfig, used)
+                    .help("if no broker of ketcd has served yet, adopt all brokers again, with new directories and an empty etcd")
+                    .help(format!("otherwise that would lose the records that ketcd has got: {accept}")));
+            }
+            Ok(true) => message!("warning: {used}"),
+            Err(error) if is_first_start => {
+                let why = format!(
+                    "{path} cannot be read, so a broker may have used it since it was adopted: {error}"
+                );
+                return Err(Error::new(ErrorKind::InvalidConfig, why)
+                    .help("add this user to the group of that directory")
+                    .help(format!("or, if none has, {accept}")));
+            }
+            _ => {}
+        }
     }
-    Err(Error::new(ErrorKind::InvalidConfig, why)
-        .help("adopt it again, with a new directory and an empty etcd")
-        .help(format!("to serve the older state, remove {}", directory.join(ADOPTED_FILE).display())))
+    Ok(())
 }
 
 pub fn check(directories: &[impl AsRef<Path>], zookeeper: Option<&str>) -> Outcome {
