@@ -132,7 +132,7 @@ fn adopt_topic(
         let others = copies.keys().filter(|id| !partition.replicas.contains(id));
         let replicas: Vec<BrokerId> = preferred.chain(others).copied().collect();
         let (in_sync, why) = in_sync(partition, copies);
-        let is_complete = why.is_none() && is_newest(&in_sync, copies);
+        let is_complete = why.is_none() && lacks_only_old_tails(partition, &in_sync, copies);
         if let Some(why) = why {
             differences.push(Difference { what: format!("{}-{index}", topic.name), why });
         }
@@ -180,9 +180,14 @@ fn in_sync(
     (members, Some(why))
 }
 
-fn is_newest(members: &[BrokerId], copies: &BTreeMap<BrokerId, ReplicaLog>) -> bool {
-    let newest = copies.values().map(ReplicaLog::extent).max();
-    members.iter().all(|id| copies.get(id).map(ReplicaLog::extent) == newest)
+/// Whether all that the other copies have beyond those `in_sync` is from leaders that the metadata knows to be replaced.
+fn lacks_only_old_tails(
+    partition: &PartitionImage,
+    in_sync: &[BrokerId],
+    copies: &BTreeMap<BrokerId, ReplicaLog>,
+) -> bool {
+    let chosen = in_sync.first().and_then(|id| copies.get(id)).map(ReplicaLog::extent);
+    copies.values().all(|copy| Some(copy.extent()) <= chosen || copy.leader_epoch < partition.leader_epoch)
 }
 
 const fn entry(id: BrokerId) -> ReplicaEntry {
@@ -255,7 +260,7 @@ mod tests {
         assert_eq!(chosen(&[1], &logs), (vec![1], None), "it has all committed records");
     }
 
-    /// The state of a partition on the brokers 1 to 3, of which 2 is in sync and 3 has no log.
+    /// The state of a partition in epoch 4 on the brokers 1 to 3, of which 2 is in sync and 3 has no log.
     fn adopted_state(first: ReplicaLog, second: ReplicaLog) -> PartitionImage {
         let brokers = [1, 2, 3].map(BrokerId);
         let id = TopicId::new(Uuid::from_u128(7)).unwrap();
@@ -283,6 +288,11 @@ mod tests {
     #[test]
     fn tail_is_set_aside_only_if_no_later_leader_has_replaced_it() {
         assert_eq!(adopted_state(log(3, 101, 100), log(4, 100, 100)).leader, None);
+        assert_eq!(
+            adopted_state(log(3, 101, 100), log(3, 100, 100)).leader,
+            None,
+            "the last leader wrote nothing"
+        );
         assert_eq!(adopted_state(log(5, 101, 100), log(4, 100, 100)).leader, Some(entry(BrokerId(2))));
     }
 
