@@ -1,6 +1,6 @@
 #![doc = include_str!("ARCHITECTURE.md")]
 // On another system this library and its crates are empty, so that `main.rs` gives the only error.
-#![cfg(target_os = "linux")]
+#![cfg(unix)]
 
 pub use ketcd_admin::admin;
 pub use ketcd_base::{client, config, net, protocol, security, sys, telemetry, types};

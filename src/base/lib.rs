@@ -1,5 +1,5 @@
 //! What all parts of ketcd build on: types, system calls, security, configuration, the Kafka protocol and its client.
-#![cfg(target_os = "linux")]
+#![cfg(unix)]
 #![deny(unsafe_code)]
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::cast_possible_truncation))]

@@ -1,5 +1,5 @@
 //! The metadata of ketcd in other forms: resource files, and the metadata of Apache Kafka.
-#![cfg(target_os = "linux")]
+#![cfg(unix)]
 #![deny(unsafe_code)]
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::cast_possible_truncation))]

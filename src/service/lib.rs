@@ -1,5 +1,5 @@
 //! The broker of ketcd: replication, the handlers of Kafka's APIs, and the server.
-#![cfg(target_os = "linux")]
+#![cfg(unix)]
 #![deny(unsafe_code)]
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::cast_possible_truncation))]

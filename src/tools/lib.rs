@@ -1,5 +1,5 @@
 //! The commands and the web UI of ketcd.
-#![cfg(target_os = "linux")]
+#![cfg(unix)]
 #![deny(unsafe_code)]
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::cast_possible_truncation))]

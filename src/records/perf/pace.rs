@@ -6,9 +6,6 @@ use std::time::Duration;
 use crate::sys::PreciseTimer;
 use crate::types::Clock;
 
-/// The last part of a wait is a busy loop that yields to the sockets: waking up takes about this long.
-const SPIN: Duration = Duration::from_micros(60);
-
 /// Waits for moments on the time line of [`Clock::elapsed`].
 #[derive(Debug)]
 pub struct Pacer {
@@ -24,9 +21,11 @@ impl Pacer {
 
     /// Returns at `moment`, or immediately if it has passed.
     pub async fn until(&self, moment: Duration) -> io::Result<()> {
-        if moment.saturating_sub(self.clock.elapsed()) > SPIN {
-            self.timer.until(moment - SPIN).await?;
+        if let Some(idle) = moment.checked_sub(self.clock.elapsed() + PreciseTimer::LATENESS) {
+            self.timer.sleep(idle).await?;
         }
+
+        // The last part of a wait is a busy loop that yields to the sockets.
         while self.clock.elapsed() < moment {
             tokio::task::yield_now().await;
         }

@@ -121,6 +121,9 @@ pub struct PreciseTimer {
 }
 
 impl PreciseTimer {
+    /// Waking up takes about this long.
+    pub const LATENESS: Duration = Duration::from_micros(60);
+
     /// A timer. Must be called within a tokio runtime.
     pub fn new() -> io::Result<Self> {
         let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
@@ -131,19 +134,18 @@ impl PreciseTimer {
         Ok(Self { timer })
     }
 
-    /// Waits until `moment` after boot (as `types::Clock::elapsed`).
-    pub async fn until(&self, moment: Duration) -> io::Result<()> {
+    pub async fn sleep(&self, duration: Duration) -> io::Result<()> {
         let value = Timespec {
-            tv_sec: i64::try_from(moment.as_secs()).unwrap_or(i64::MAX),
+            tv_sec: i64::try_from(duration.as_secs()).unwrap_or(i64::MAX),
             // A value of zero would disarm the timer.
-            tv_nsec: i64::from(moment.subsec_nanos().max(1)),
+            tv_nsec: i64::from(duration.subsec_nanos().max(1)),
         };
         let spec = Itimerspec { it_interval: Timespec { tv_sec: 0, tv_nsec: 0 }, it_value: value };
-        rustix::time::timerfd_settime(self.timer.get_ref(), TimerfdTimerFlags::ABSTIME, &spec)?;
+        rustix::time::timerfd_settime(self.timer.get_ref(), TimerfdTimerFlags::empty(), &spec)?;
         loop {
             let mut ready = self.timer.readable().await?;
             let mut expirations = [0; 8];
-            // Setting the timer clears earlier expirations, so a successful read belongs to `moment`.
+            // Setting the timer clears earlier expirations, so a successful read belongs to this call.
             if let Ok(read) = ready.try_io(|timer| Ok(rustix::io::read(timer.get_ref(), &mut expirations)?)) {
                 return read.map(drop);
             }

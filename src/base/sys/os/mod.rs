@@ -20,15 +20,14 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::types::Clock;
 
     #[tokio::test]
     async fn timer_does_not_end_early() {
         let timer = PreciseTimer::new().unwrap();
         for wait in [Duration::from_millis(3), Duration::ZERO, Duration::from_millis(5)] {
-            let moment = Clock::system().elapsed() + wait;
-            timer.until(moment).await.unwrap();
-            assert!(Clock::system().elapsed() >= moment);
+            let begun = tokio::time::Instant::now();
+            timer.sleep(wait).await.unwrap();
+            assert!(begun.elapsed() >= wait);
         }
     }
 }

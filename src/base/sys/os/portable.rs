@@ -9,8 +9,6 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use crate::types::Clock;
-
 pub const O_NOATIME: libc::c_int = 0;
 pub const MADV_POPULATE_READ: Option<libc::c_int> = None;
 pub const MADV_COLD: Option<libc::c_int> = None;
@@ -104,24 +102,18 @@ fn kill(process: &mut Child) {
     let _ = process.kill().and_then(|()| process.wait());
 }
 
-/// tokio's timer for most of a wait, and a busy loop for its end.
 #[derive(Debug)]
-pub struct PreciseTimer(Clock);
+pub struct PreciseTimer;
 
 impl PreciseTimer {
-    const BUSY: Duration = Duration::from_millis(2);
+    pub const LATENESS: Duration = Duration::from_millis(2);
 
-    pub fn new() -> io::Result<Self> {
-        Ok(Self(Clock::system()))
+    pub const fn new() -> io::Result<Self> {
+        Ok(Self)
     }
 
-    pub async fn until(&self, moment: Duration) -> io::Result<()> {
-        if let Some(idle) = moment.checked_sub(self.0.elapsed() + Self::BUSY) {
-            tokio::time::sleep(idle).await;
-        }
-        while self.0.elapsed() < moment {
-            tokio::task::yield_now().await;
-        }
+    pub async fn sleep(&self, duration: Duration) -> io::Result<()> {
+        tokio::time::sleep(duration).await;
         Ok(())
     }
 }
