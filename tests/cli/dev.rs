@@ -1,6 +1,7 @@
 //! `ketcd dev` in the tests of an application.
 
 use std::io::{BufRead as _, BufReader, Write as _};
+use std::os::unix::process::ExitStatusExt as _;
 use std::process::{Child, ChildStdout, Command, Stdio};
 
 use harness::process::{self, is_gone};
@@ -83,6 +84,8 @@ fn command_gets_the_brokers_and_its_own_variables_and_decides_the_exit_code() {
         assert_eq!(laptop.folders(), 0);
     }
 
+    assert_eq!(laptop.command("ketcd dev -- sh -c 'kill -INT $$'").status().unwrap().signal(), Some(2));
+    assert_eq!(laptop.run("env KETCD_DATA=kept ketcd dev --ephemeral -- test ! -e kept").0, 0);
     assert_eq!(laptop.run("ketcd dev -- no-such-program").0, 127);
     assert_eq!(laptop.run("ketcd dev -- sh -c 'kill -9 $$'").0, 137);
 }

@@ -313,3 +313,15 @@ fn web_ui_is_closed_until_the_printed_variable_is_set() {
     services.ok("kill $! && wait $!; KETCD_ADMIN_LISTEN=:9192 /etc/kafka/docker/run &");
     services.ok(&format!("cub kafka-ready -b localhost:9092 1 120 && {request}"));
 }
+
+#[test]
+fn password_of_bitnami_follows_its_variable_also_beside_a_file() {
+    let Some(mut services) = start("KAFKA_CLIENT_USERS=a") else { return };
+    services.ok("echo listeners=SASL_PLAINTEXT://:9092 >file");
+    for password in ["old", "new"] {
+        services.ok(&format!("KAFKA_CLIENT_PASSWORDS={password} kafka-server-start file &"));
+        services.ok(&format!(r"printf 'security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username=a\nsasl.password={password}' >client"));
+        services
+            .ok("kafka-topics --list --bootstrap-server :9092 --command-config client && kill $! && wait $!");
+    }
+}

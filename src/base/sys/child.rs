@@ -27,12 +27,15 @@ pub enum Ended {
 }
 
 impl Ended {
-    /// The exit code that a shell reports.
-    pub const fn code_in_shell(self) -> i32 {
-        match self {
+    /// Ends this process so that a shell sees the same. A script stops at Ctrl-C only if its command has died of the signal.
+    pub fn end_this_process(self) -> ! {
+        if self == Self::Signal(Signal::INT.as_raw()) {
+            super::signals::raise_without_handler(Signal::INT);
+        }
+        std::process::exit(match self {
             Self::Code(code) => code,
             Self::Signal(signal) => 128 + signal,
-        }
+        })
     }
 }
 

@@ -21,7 +21,7 @@ pub use blocking::{blocked_calls, forbid_blocking, is_control_thread, mark_contr
 pub use files::lock::DirectoryLock;
 pub use files::map::Map;
 pub use files::sendfile::{FilesOfSlices, MappedFile, SendableFile};
-pub use os::{IS_PORTABLE, PreciseTimer, may_have_reflinks};
+pub use os::{PreciseTimer, may_have_reflinks};
 pub use volume::data_file::DataFile;
 #[cfg(any(test, feature = "testing"))]
 pub use volume::faults::Faults;

@@ -71,6 +71,14 @@ impl Listener {
     }
 }
 
+pub(super) fn raise_without_handler(signal: Signal) {
+    // SAFETY: both calls take only numbers, and the default action runs no code of this process.
+    unsafe {
+        libc::signal(signal.as_raw(), libc::SIG_DFL);
+        libc::raise(signal.as_raw());
+    }
+}
+
 fn is_ignored(signal: Signal) -> bool {
     // SAFETY: zero is valid for the structure. Without a new action, the call only fills it.
     unsafe {

@@ -1,7 +1,7 @@
 //! Whether the pages of a slice are in memory, and how they get there. Those of a mapped file may be only on the disk.
 #![allow(unsafe_code)]
 
-use std::io;
+use std::io::{self, IoSlice, Read as _, Write as _};
 
 use rustix::param::page_size;
 
@@ -12,6 +12,8 @@ use crate::sys::os;
 const PROBE_BYTES: usize = 4 << 20;
 /// The smallest size of a page. Linux on Arm also has pages of 16 and 64 KiB.
 const PAGE_BYTES_MIN: usize = 4096;
+/// Every pipe takes this much without a reader.
+const PIPE_BYTES_MIN: usize = 512;
 
 /// Whether all pages of `bytes` are in memory, so that touching them does not wait for a disk. Costs about 1 us per 64 pages.
 pub fn are_resident(bytes: &[u8]) -> bool {
@@ -41,8 +43,25 @@ pub fn populate(bytes: &[u8]) -> io::Result<()> {
         }
     }
 
+    touch(bytes)
+}
+
+/// Lets the kernel copy a byte of each page into a pipe. A page that cannot be read is then an error, and not a SIGBUS.
+fn touch(bytes: &[u8]) -> io::Result<()> {
     let touched = bytes.iter().step_by(page_size()).chain(bytes.last());
-    std::hint::black_box(touched.fold(0u8, |sum, byte| sum.wrapping_add(*byte)));
+    let Ok((mut reader, mut writer)) = io::pipe() else {
+        // A lack of descriptors must not look like a failed disk.
+        std::hint::black_box(touched.fold(0u8, |sum, byte| sum.wrapping_add(*byte)));
+        return Ok(());
+    };
+
+    let slices: Vec<_> = touched.map(|byte| IoSlice::new(std::slice::from_ref(byte))).collect();
+    for slices in slices.chunks(PIPE_BYTES_MIN) {
+        if writer.write_vectored(slices)? < slices.len() {
+            return Err(rustix::io::Errno::FAULT.into());
+        }
+        reader.read_exact(&mut vec![0; slices.len()])?;
+    }
     Ok(())
 }
 

@@ -54,15 +54,20 @@ impl ScratchDir {
 
         let path = entry.path();
         let marker = File::open(path.join(MARKER)).ok()?;
-        let is_abandoned = io::read_to_string(&marker).ok()? == name
-            && marker.try_lock().is_ok()
-            && !has_broker(&path).ok()?;
+        let is_abandoned =
+            io::read_to_string(&marker).ok()? == name && marker.try_lock().is_ok() && !may_have_broker(&path);
         is_abandoned.then(|| Self { path, _marker: marker })
     }
 
     fn remove(&self) -> io::Result<()> {
+        // The nodes of a cluster can outlive the owner, and would create the directory again, without its marker.
+        let subdirectories = subdirectories(&self.path)?;
+        if subdirectories.iter().any(|node| may_have_broker(node)) {
+            return Err(io::ErrorKind::ResourceBusy.into());
+        }
+
         // ORDER: the marker outlasts the logs, so that a later process completes a removal that is interrupted.
-        subdirectories(&self.path)?.iter().try_for_each(fs::remove_dir_all)?;
+        subdirectories.iter().try_for_each(fs::remove_dir_all)?;
         fs::remove_dir_all(&self.path)
     }
 }
@@ -74,14 +79,8 @@ impl Drop for ScratchDir {
     }
 }
 
-/// The nodes of a cluster can outlive the owner.
-fn has_broker(path: &Path) -> io::Result<bool> {
-    for directory in subdirectories(path)?.iter().map(PathBuf::as_path).chain([path]) {
-        if DirectoryLock::take_to_read(directory)?.is_none() {
-            return Ok(true);
-        }
-    }
-    Ok(false)
+fn may_have_broker(directory: &Path) -> bool {
+    !matches!(DirectoryLock::take_to_read(directory), Ok(Some(_)))
 }
 
 fn subdirectories(path: &Path) -> io::Result<Vec<PathBuf>> {

@@ -61,7 +61,7 @@ impl MappedFile {
     /// Errors: [`io::ErrorKind::Unsupported`] if the file system cannot do that; otherwise as a write.
     pub fn send(&self, slice: &[u8], socket: impl AsFd) -> io::Result<usize> {
         let start = self.map.position_of(slice).ok_or(io::ErrorKind::Unsupported)?;
-        let sent = match os::send_file(socket, &self.file.0, start as u64, slice) {
+        let sent = match os::send_file(socket, &self.file.0, start as u64, slice.len()) {
             Err(rustix::io::Errno::INVAL) => return Err(io::ErrorKind::Unsupported.into()),
             sent => sent?,
         };

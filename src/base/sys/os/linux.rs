@@ -48,14 +48,14 @@ pub fn sync_tree(directory: &Path) -> io::Result<()> {
     Ok(rustix::fs::syncfs(File::open(directory)?)?)
 }
 
-/// Sends as much as the socket takes of `bytes`, which `file` has at `position`.
+/// Sends as much as the socket takes of a range of a file.
 pub fn send_file(
     socket: impl AsFd,
     file: &File,
     mut position: u64,
-    bytes: &[u8],
+    length: usize,
 ) -> rustix::io::Result<usize> {
-    rustix::fs::sendfile(socket, file, Some(&mut position), bytes.len())
+    rustix::fs::sendfile(socket, file, Some(&mut position), length)
 }
 
 /// With `has_more`, the bytes of a send share a packet with those of the next one.

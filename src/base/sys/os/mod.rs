@@ -12,9 +12,6 @@ pub use linux::*;
 #[cfg(any(not(target_os = "linux"), feature = "portable"))]
 pub use portable::*;
 
-/// Whether the counterparts are in use.
-pub const IS_PORTABLE: bool = cfg!(any(not(target_os = "linux"), feature = "portable"));
-
 #[cfg(test)]
 mod tests {
     use std::time::Duration;

@@ -15,6 +15,9 @@ pub const MADV_COLD: Option<libc::c_int> = None;
 pub const CAN_LISTEN_ON_BOUND_PORT: bool = false;
 pub const DESCRIPTORS: &str = "/dev/fd";
 
+/// What the socket does not take is read again, so this is about the size of its buffer.
+const SEND_BYTES_MAX: usize = 128 << 10;
+
 /// The caller then writes zeros.
 pub const fn allocate(_file: &File, _position: u64, _length: u64) -> rustix::io::Result<()> {
     Err(rustix::io::Errno::OPNOTSUPP)
@@ -49,8 +52,11 @@ fn fsync_entries(directory: &Path) -> io::Result<()> {
     Ok(())
 }
 
-pub fn send_file(socket: impl AsFd, _file: &File, _position: u64, bytes: &[u8]) -> rustix::io::Result<usize> {
-    rustix::io::write(socket, bytes)
+pub fn send_file(socket: impl AsFd, file: &File, position: u64, length: usize) -> rustix::io::Result<usize> {
+    let mut buffer = Vec::with_capacity(length.min(SEND_BYTES_MAX));
+    rustix::io::pread(file, rustix::buffer::spare_capacity(&mut buffer), position)?;
+    buffer.truncate(length);
+    rustix::io::write(socket, &buffer)
 }
 
 /// Rust ignores SIGPIPE for the whole process.

@@ -160,6 +160,7 @@ async fn start(
 
 async fn shut_down(node: Node, second_signal: impl Future<Output = &'static str>) {
     tokio::select! {
+        biased;
         () = controlled_shutdown::wait_until_safe_to_stop(&node.broker().elections) => {}
         signal = second_signal => warn!("{signal} again: stopping without waiting for other brokers"),
     }

@@ -50,7 +50,10 @@ impl<'a> Credential<'a> {
             None => (ITERATIONS, text),
         };
 
-        let password = rest.strip_prefix("password=").filter(|password| !password.is_empty());
+        // Without a comma before it, the next credential would become a part of this password.
+        let password = rest
+            .strip_prefix("password=")
+            .filter(|password| !password.is_empty() && !password.contains("SCRAM-SHA-"));
         Ok(Self { password: password.ok_or_else(invalid)?, iterations })
     }
 }
@@ -76,7 +79,13 @@ mod tests {
             let Credential { password, iterations } = Credential::parse(text).unwrap();
             assert_eq!((password, iterations), ("a,b=", 8192));
         }
-        for wrong in ["password=", "secret", "iterations=0,password=a", "salt=a,password=b"] {
+        for wrong in [
+            "password=",
+            "secret",
+            "iterations=0,password=a",
+            "salt=a,password=b",
+            "password=a] SCRAM-SHA-256=[password=a",
+        ] {
             assert!(Credential::parse(wrong).is_err(), "{wrong}");
         }
     }

@@ -50,7 +50,7 @@ pub struct DevArgs {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=i64::from(NODES_MAX)))]
     pub nodes: Option<u8>,
     /// Delete all data when the broker stops
-    #[arg(long, conflicts_with = "data")]
+    #[arg(long)]
     pub ephemeral: bool,
     /// Use TLS, with a new CA in the data directory
     #[arg(long, conflicts_with = "nodes")]
@@ -104,6 +104,14 @@ impl DevArgs {
         self.log_level.clone().or_else(|| self.is_for_tests().then(|| "warn".to_owned()))
     }
 
+    /// clap would take the variable for a conflict too.
+    fn ignore_data_variable(&mut self) -> Outcome {
+        if self.data.take().is_some_and(|data| std::env::var_os("KETCD_DATA") != Some(data.into())) {
+            return Err(Error::invalid("--ephemeral cannot be used with --data"));
+        }
+        Ok(())
+    }
+
     fn check_data(&self) -> Outcome {
         match &self.data {
             Some(data) => {
@@ -118,6 +126,9 @@ impl DevArgs {
 
 /// Runs the command.
 pub async fn run(mut args: DevArgs, web_ui: WebUi) -> Outcome {
+    if args.ephemeral {
+        args.ignore_data_variable()?;
+    }
     if !args.command.is_empty() {
         args.port.get_or_insert(0);
         args.ephemeral = args.data.is_none();
@@ -140,9 +151,9 @@ pub async fn run(mut args: DevArgs, web_ui: WebUi) -> Outcome {
     }
     drop(scratch);
 
-    if let Some(code) = supervisor.exit_code()? {
+    if let Some(ended) = supervisor.end_of_command()? {
         stderr::flush();
-        std::process::exit(code);
+        ended.end_this_process();
     }
     Ok(())
 }

@@ -12,12 +12,12 @@ use super::ready::Ready;
 use crate::cli::prelude::*;
 use crate::cli::signals::listen_for;
 use crate::config::initial_topics::InitialTopic;
-use crate::sys::child::Child;
+use crate::sys::child::{Child, Ended};
 use crate::sys::signals::{Signal, Signals};
 
 /// The exit codes of shells.
-const NOT_EXECUTABLE: i32 = 126;
-const NOT_FOUND: i32 = 127;
+const NOT_EXECUTABLE: Ended = Ended::Code(126);
+const NOT_FOUND: Ended = Ended::Code(127);
 
 pub struct Supervisor {
     topics: Vec<InitialTopic>,
@@ -27,7 +27,7 @@ pub struct Supervisor {
     end_of_input: mpsc::Receiver<()>,
     /// Until it is started.
     command: Option<Command>,
-    exit_code: Option<i32>,
+    ended: Option<Ended>,
 }
 
 impl Supervisor {
@@ -55,14 +55,7 @@ impl Supervisor {
         }
 
         let signals = Signals::listen(&signals)?;
-        Ok(Self {
-            topics,
-            prints_json: args.output.is_some(),
-            signals,
-            end_of_input,
-            command,
-            exit_code: None,
-        })
+        Ok(Self { topics, prints_json: args.output.is_some(), signals, end_of_input, command, ended: None })
     }
 
     /// Waits for a reason to stop, and returns its name.
@@ -92,7 +85,7 @@ impl Supervisor {
 
         if let Some(mut command) = self.command.take() {
             ready.set_variables(&mut command);
-            self.exit_code = Some(self.run_command(command).await?);
+            self.ended = Some(self.run_command(command).await?);
         } else {
             let reason = self.until_stop().await;
             info!("{reason}: stopping");
@@ -101,7 +94,7 @@ impl Supervisor {
     }
 
     /// Signals are for the command, which may still need the brokers to clean up.
-    async fn run_command(&mut self, command: Command) -> Outcome<i32> {
+    async fn run_command(&mut self, command: Command) -> Outcome<Ended> {
         let mut child_ended = listen_for(SignalKind::child())?;
         let program = command.get_program().to_owned();
         let mut child = match Child::spawn_in_foreground(command) {
@@ -114,7 +107,7 @@ impl Supervisor {
 
         loop {
             if let Some(ended) = child.ended()? {
-                return Ok(ended.code_in_shell());
+                return Ok(ended);
             }
             tokio::select! {
                 _ = child_ended.recv() => {}
@@ -126,11 +119,11 @@ impl Supervisor {
         }
     }
 
-    /// The exit code of the command, if there is one. Tests that have not run must not seem to have passed.
-    pub fn exit_code(&self) -> Outcome<Option<i32>> {
+    /// How the command has ended, if there is one. Tests that have not run must not seem to have passed.
+    pub fn end_of_command(&self) -> Outcome<Option<Ended>> {
         if self.command.is_some() {
             return Err(Error::failure("stopped before the command was started"));
         }
-        Ok(self.exit_code)
+        Ok(self.ended)
     }
 }

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use crate::admin::{Error, ErrorKind, Outcome};
 use crate::config::problem::Severity;
+use crate::config::sources::origin::Origin;
 use crate::config::{self, LoadOptions, Settings, protocol_of_listener};
 use crate::security::password_in;
 use crate::security::sasl::listener::SecurityProtocol;
@@ -31,6 +32,8 @@ const FROM_FILES: [&str; 8] = [
     "KAFKA_KRAFT_CLUSTER_ID",
 ];
 
+const NO_BROKER_LOGIN: &str = "has no user for connections to other brokers";
+
 type Exists<'a> = &'a dyn Fn(&Path) -> bool;
 
 pub fn add_defaults(options: &mut LoadOptions, exists: Exists<'_>) -> Outcome {
@@ -48,12 +51,9 @@ pub fn add_defaults(options: &mut LoadOptions, exists: Exists<'_>) -> Outcome {
 
 /// If the broker would refuse its logins because of these variables, this names them. The broker knows only the keys that they become.
 pub fn check_passwords(options: &LoadOptions) -> Outcome {
-    let problems = config::load(options).err().map(|errors| errors.problems).unwrap_or_default();
-    let is_refused =
-        |part: &str| problems.iter().any(|it| it.severity == Severity::Error && it.headline.contains(part));
     let refusal = |cause: String| Error::new(ErrorKind::InvalidConfig, cause);
 
-    if is_refused("scram.initial.users") {
+    if is_refused(options, "scram.initial.users") {
         for (users, passwords) in [(USERS, PASSWORDS), (BROKER_USER, BROKER_PASSWORD)] {
             let entries =
                 |name| Some(value_of(options, name)?.split(',').filter(|entry| !entry.is_empty()).count());
@@ -70,12 +70,24 @@ pub fn check_passwords(options: &LoadOptions) -> Outcome {
     }
 
     let is_of_bitnami = options.env.keys().any(|name| name.starts_with("KAFKA_CFG_"));
-    if is_of_bitnami && !may_have_login(options) && (is_refused("GSSAPI") || is_refused("has no user")) {
-        let cause =
-            format!("a listener has SASL, but {PASSWORDS} is not set: this image has no default password");
+    let wants_kerberos = options.env.values().any(|value| value.contains("GSSAPI"));
+    if is_of_bitnami
+        && !may_have_login(options)
+        && !wants_kerberos
+        && (is_refused(options, "GSSAPI") || is_refused(options, NO_BROKER_LOGIN))
+    {
+        let cause = format!(
+            "a listener has SASL, but {PASSWORDS} is empty or not set: this image has no default password"
+        );
         return Err(refusal(cause).help(format!("set {USERS} and {PASSWORDS}")));
     }
     Ok(())
+}
+
+/// Whether the broker would stop with an error that contains `part`.
+fn is_refused(options: &LoadOptions, part: &str) -> bool {
+    let problems = config::load(options).err().map(|errors| errors.problems).unwrap_or_default();
+    problems.iter().any(|it| it.severity == Severity::Error && it.headline.contains(part))
 }
 
 fn may_have_login(options: &LoadOptions) -> bool {
@@ -100,17 +112,18 @@ fn read_files_of_variables(options: &mut LoadOptions) -> Outcome {
     Ok(())
 }
 
-/// Semicolons and blanks also separate the entries. A single user's password may have them.
+/// Semicolons and blanks also separate the entries. Passwords keep them if they would otherwise be more than the users.
 fn separate_users_by_commas(options: &mut LoadOptions) {
-    if !value_of(options, USERS).is_some_and(|users| users.contains([';', ' '])) {
+    let [users, passwords] = [USERS, PASSWORDS].map(|name| value_of(options, name).unwrap_or_default());
+    let [users, passwords] = [&users, &passwords]
+        .map(|list| list.split([',', ';', ' ']).filter(|entry| !entry.is_empty()).collect::<Vec<_>>());
+    if users.is_empty() {
         return;
     }
 
-    for name in [USERS, PASSWORDS] {
-        if let Some(list) = options.env.get_mut(name) {
-            let entries: Vec<_> = list.split([',', ';', ' ']).filter(|entry| !entry.is_empty()).collect();
-            *list = entries.join(",");
-        }
+    options.env.insert(USERS.to_owned(), users.join(","));
+    if users.len() > 1 && passwords.len() == users.len() {
+        options.env.insert(PASSWORDS.to_owned(), passwords.join(","));
     }
 }
 
@@ -171,9 +184,15 @@ impl Defaults<'_> {
         self.add("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512");
         self.add("sasl.mechanism.inter.broker.protocol", between_brokers.as_deref().unwrap_or("PLAIN"));
 
+        // In that image a changed variable changes the password. Users of another list may have changed theirs with a command.
+        if matches!(self.settings.origin("scram.initial.users"), Origin::Env { name } if name.contains(USERS))
+        {
+            self.add("scram.initial.users.update", "true");
+        }
+
         // That image has a public default password between brokers. The login of the first client takes its place.
         if let Some(passwords) = passwords
-            && !may_have_login(self.options)
+            && (!may_have_login(self.options) || is_refused(self.options, NO_BROKER_LOGIN))
         {
             let users = value_of(self.options, USERS).unwrap_or_else(|| "user".to_owned());
             for (name, list) in [(BROKER_USER, users), (BROKER_PASSWORD, passwords)] {
@@ -270,6 +289,14 @@ mod tests {
 
         let error = variables(container, "").unwrap_err();
         assert!(error.cause.contains("\"/run/secrets/kafka\" cannot be read"), "{error:?}");
+    }
+
+    #[test]
+    fn blanks_and_semicolons_separate_passwords_if_each_user_then_has_one() {
+        for (given, read) in [("one, two", "one,two"), ("one;two", "one,two"), ("o ne,two", "o ne,two")] {
+            let all = variables(&format!("{USERS}=a,b,|{PASSWORDS}={given}"), "").unwrap();
+            assert_eq!([&all[USERS], &all[PASSWORDS]], ["a,b", read]);
+        }
     }
 
     #[test]
