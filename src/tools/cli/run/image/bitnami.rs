@@ -32,6 +32,7 @@ const FROM_FILES: [&str; 8] = [
     "KAFKA_KRAFT_CLUSTER_ID",
 ];
 
+const DEFAULT_USER: &str = "user";
 const NO_BROKER_LOGIN: &str = "has no user for connections to other brokers";
 
 type Exists<'a> = &'a dyn Fn(&Path) -> bool;
@@ -39,6 +40,7 @@ type Exists<'a> = &'a dyn Fn(&Path) -> bool;
 pub fn add_defaults(options: &mut LoadOptions, exists: Exists<'_>) -> Outcome {
     read_files_of_variables(options)?;
     separate_users_by_commas(options);
+    name_user_of_brokers(options);
     rename_client_auth_of_listeners(options);
     find_jaas_file(options, exists);
 
@@ -127,6 +129,22 @@ fn separate_users_by_commas(options: &mut LoadOptions) {
     }
 }
 
+/// In that image, clients and brokers can have the default user with different passwords. Here a user has only one.
+fn name_user_of_brokers(options: &mut LoadOptions) {
+    let Some((passwords, of_brokers)) = value_of(options, PASSWORDS).zip(value_of(options, BROKER_PASSWORD))
+    else {
+        return;
+    };
+    let users = value_of(options, USERS).unwrap_or_else(|| DEFAULT_USER.to_owned());
+    let has_two = users
+        .split(',')
+        .zip(passwords.split(','))
+        .any(|(user, password)| user == DEFAULT_USER && password != of_brokers);
+    if has_two && value_of(options, BROKER_USER).is_none() {
+        options.env.insert(BROKER_USER.to_owned(), "inter_broker_user".to_owned());
+    }
+}
+
 /// `KAFKA_TLS_NAME_CLIENT_AUTH` is `ssl.client.auth` of the listener `NAME`.
 fn rename_client_auth_of_listeners(options: &mut LoadOptions) {
     for (name, value) in std::mem::take(&mut options.env) {
@@ -194,7 +212,7 @@ impl Defaults<'_> {
         if let Some(passwords) = passwords
             && (!may_have_login(self.options) || is_refused(self.options, NO_BROKER_LOGIN))
         {
-            let users = value_of(self.options, USERS).unwrap_or_else(|| "user".to_owned());
+            let users = value_of(self.options, USERS).unwrap_or_else(|| DEFAULT_USER.to_owned());
             for (name, list) in [(BROKER_USER, users), (BROKER_PASSWORD, passwords)] {
                 let first = list.split(',').next().unwrap_or_default();
                 self.options.env.insert(name.to_owned(), first.to_owned());
@@ -297,6 +315,14 @@ mod tests {
             let all = variables(&format!("{USERS}=a,b,|{PASSWORDS}={given}"), "").unwrap();
             assert_eq!([&all[USERS], &all[PASSWORDS]], ["a,b", read]);
         }
+    }
+
+    #[test]
+    fn brokers_get_their_own_user_if_the_default_one_has_another_password() {
+        let with =
+            |password| variables(&format!("{PASSWORDS}=one|{BROKER_PASSWORD}={password}"), "").unwrap();
+        assert_eq!(with("two")[BROKER_USER], "inter_broker_user");
+        assert!(!with("one").contains_key(BROKER_USER));
     }
 
     #[test]
