@@ -101,14 +101,18 @@ fn compare_and_repair(file: &Path) -> String {
     text
 }
 
-/// The topic's own settings that only one cluster has.
+/// The topic's own settings that the other cluster lacks. MirrorMaker makes them also of what is set there for all brokers.
 fn different_settings(kafka: &Broker, ketcd: &Broker) -> Vec<String> {
-    let [one, other] = [kafka, ketcd].map(|broker| {
-        let printed = broker.run(&["config", "describe", "--topic", "orders", "-o", "plain"]).ok();
-        let own = printed.lines().filter(|row| !row.contains("all brokers"));
-        own.map(|row| row.split_whitespace().take(2).collect::<Vec<_>>().join("=")).collect::<BTreeSet<_>>()
-    });
-    one.symmetric_difference(&other).cloned().collect()
+    let [one, other] = [kafka, ketcd]
+        .map(|broker| broker.run(&["config", "describe", "--topic", "orders", "-o", "plain"]).ok());
+    let setting = |row: &str| row.split_whitespace().take(2).collect::<Vec<_>>().join("=");
+
+    let mut different = BTreeSet::new();
+    for (here, there) in [(&one, &other), (&other, &one)] {
+        let own = here.lines().filter(|row| !row.contains("all brokers")).map(setting);
+        different.extend(own.filter(|own| !there.lines().any(|row| setting(row) == *own)));
+    }
+    different.into_iter().collect()
 }
 
 /// Moves the clients from Apache Kafka to ketcd and back. `version` selects the broker of Kafka.

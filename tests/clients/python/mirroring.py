@@ -195,7 +195,7 @@ def check_settings(bootstrap):
 
     def own_settings() -> dict[str, str]:
         entries = admin.describe_configs([topic])[topic].result()
-        return {name: entry.value for name, entry in entries.items() if entry.source == 1}
+        return {name: entry.value for name, entry in entries.items() if entry.source == 1 and name in CONFIG}
 
     wait_for("configuration", CONFIG, own_settings)
     rules = AclBindingFilter(ResourceType.TOPIC, TOPIC, ResourcePatternType.LITERAL, None, None, AclOperation.ANY,

@@ -1,4 +1,4 @@
-//! `ketcd config compare`: MirrorMaker 2 copies the settings of topics, but not the defaults of brokers. This compares the effective values.
+//! `ketcd config compare`: MirrorMaker 2 copies the settings of topics, but not the defaults in the brokers' files. This compares the effective values.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -125,8 +125,8 @@ async fn compare_topics(
         let new = if exists {
             target.describe_configs(&Resource::Topic(name.clone())).await?
         } else {
-            let copied =
-                old.iter().filter(|value| value.source == ConfigSource::Topic && flow.copies_key(&value.key));
+            // A default that was set at run time is copied too, as a setting of the topic.
+            let copied = old.iter().filter(|value| value.source.is_dynamic() && flow.copies_key(&value.key));
             try_creation(target, &name, copied, findings).await?
         };
 
