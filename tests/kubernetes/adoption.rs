@@ -182,7 +182,8 @@ fn volumes_of_strimzi_are_adopted_and_freed() {
     shop.step("adopt.sh rebind", r"--set 'config.log\.retention\.hours=1'").unwrap();
     until_says("set log.retention.ms=7776000000", || cluster.attempt("logs ketcd-0 -c adopt"));
     helm(cluster, &format!(r"{UPGRADE} --set-string config.log\.retention\.ms=7776000000"));
-    cluster.kubectl("delete pods -l app.kubernetes.io/name=ketcd");
+    // These pods are replaced at once, and kubectl could wait for the end of their successors.
+    cluster.kubectl("delete pods -l app.kubernetes.io/name=ketcd --wait=false");
     run("deploy/adopt.sh", &["rebind", STRIMZI.namespace, "ketcd"]);
     shop.confirm();
     assert_eq!(records(&shop.bootstrap()), "a\nb\n");
