@@ -80,6 +80,7 @@ fn wrong_option_names_the_right_one() {
         ("topic produce a -p -1", "'--partition'"),
         ("topic produce a -c 5", "'head -n N'"),
         ("topic --list", "'list'"),
+        ("dev go test", "after '--'"),
     ] {
         let ended = run(&words.split(' ').collect::<Vec<_>>());
         assert!(ended.code == 2 && ended.stderr.contains(right), "{words}: {ended:?}");

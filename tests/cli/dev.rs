@@ -101,6 +101,25 @@ fn topic_that_cannot_be_created_fails_the_start() {
 }
 
 #[test]
+fn mistyped_key_fails_the_start() {
+    let laptop = Laptop(directory());
+    for kind in KINDS {
+        let (code, text) = laptop.run(&format!("ketcd dev {kind} --set num.partitons=2 -- true"));
+        assert!(code == 78 && text.contains("num.partitions"), "{kind}: {text}");
+    }
+}
+
+#[test]
+fn temporary_directory_with_a_comma_is_refused() {
+    let laptop = Laptop(directory());
+    std::fs::create_dir(laptop.0.path().join("a,b")).unwrap();
+
+    let (code, text) = laptop.run("env TMPDIR=$PWD/a,b ketcd dev -- true");
+    assert!(code == 78 && text.contains("comma"), "{text}");
+    assert_eq!(laptop.folders(), 1);
+}
+
+#[test]
 fn signal_goes_to_the_command_which_can_still_use_the_broker() {
     let laptop = Laptop(directory());
     let mut running = laptop.start(r#"ketcd dev -- sh -c 'trap "ketcd topic create t && exit 5" TERM; echo; while sleep 0.1; do :; done'"#);

@@ -100,7 +100,7 @@ pub fn with_hint(root: &Command, arguments: &[OsString], mut error: clap::Error)
     error
 }
 
-/// Explains the options of kcat and rpk for which another name is no answer.
+/// Explains the mistakes for which the name of another option is no answer.
 fn tip(error: &clap::Error, has: impl Fn(&str) -> bool) -> Option<&'static str> {
     let option = error.get(ContextKind::InvalidArg)?.to_string();
     let is_negative_number = option.parse::<i64>().is_ok();
@@ -110,6 +110,8 @@ fn tip(error: &clap::Error, has: impl Fn(&str) -> bool) -> Option<&'static str> 
         Some("each line of stdin or of '--file' is a record; 'head -n N' limits their number")
     } else if has("key-separator") && option == "-1" {
         Some("without '--partition', the partition is chosen for each record")
+    } else if has("exit-with-stdin") && !option.starts_with('-') {
+        Some("a command to run comes after '--', as in 'ketcd dev -- pytest'")
     } else {
         None
     }

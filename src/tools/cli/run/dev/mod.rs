@@ -160,6 +160,11 @@ pub async fn run(mut args: DevArgs, web_ui: WebUi) -> Outcome {
 
 fn scratch_directory() -> Outcome<ScratchDir> {
     let parent = std::env::temp_dir();
+    if parent.to_string_lossy().contains(',') {
+        let cause = "the temporary directory has a comma in its path, which would split log.dirs";
+        return Err(Error::new(ErrorKind::InvalidConfig, cause).at(parent.display()).help("set TMPDIR"));
+    }
+
     ScratchDir::remove_abandoned(&parent);
     ScratchDir::new(&parent, &random::uuid().simple().to_string()).map_err(|error| {
         Error::failure(format!("no directory for the ephemeral data: {error}")).help("set TMPDIR")

@@ -131,7 +131,8 @@ fn write_files(plan: &Plan, args: &DevArgs) -> Outcome<Config> {
     }
 
     let first = plan.nodes.first().map(|node| node.file.clone());
-    let mut options = load_options(Mode::Broker, first, Vec::new());
+    // The file has these keys too, but there an unknown one is only a warning.
+    let mut options = load_options(Mode::Broker, first, args.set.clone());
     for name in hidden_variables(args) {
         options.env.remove(&name);
     }
