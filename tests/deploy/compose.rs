@@ -293,6 +293,9 @@ fn errors_name_the_variables_of_bitnami_that_lack_a_password() {
     ] {
         services.fails(&format!("{variables} /etc/kafka/docker/run"), 78, cause);
     }
+
+    services.ok("echo '# sasl.enabled.mechanisms=GSSAPI' >/tmp/server.properties");
+    services.fails("/etc/kafka/docker/run --config /tmp/server.properties", 78, "no default password");
 }
 
 #[test]
@@ -301,6 +304,19 @@ fn voters_create_a_login_for_their_etcd_and_one_without_its_volume_joins_with_it
     let Some(mut services) = start(&format!("{THREE_VOTERS} {login}")) else { return };
     services.ok("up 1; up 2; up 3; cub kafka-ready -b kafka1:9092 3 120");
     services.ok("crash 3 && rm -r /data3 && up 3 && cub kafka-ready -b kafka3:9092 3 120");
+}
+
+#[test]
+fn broker_with_logins_says_that_its_web_ui_also_needs_a_token() {
+    let Some(mut services) = start("KAFKA_CFG_LISTENERS=SASL_PLAINTEXT://:9092 KAFKA_CLIENT_PASSWORDS=one")
+    else {
+        return;
+    };
+    services.exec(
+        "env -u KETCD_ADMIN_LISTEN /etc/kafka/docker/run >/tmp/log 2>&1 & tail -F /tmp/log &",
+        "Kafka Server started",
+    );
+    services.ok("grep 'opens it, with a KETCD_ADMIN_TOKEN' /tmp/log");
 }
 
 #[test]

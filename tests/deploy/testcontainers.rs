@@ -66,7 +66,11 @@ fn node_starts_cp_kafka_and_finds_the_port_of_zookeeper_open() {
     let variables = [ZOOKEEPER, "KAFKA_CONFLUENT_SUPPORT_METRICS_ENABLE=false"];
     let steps = [
         ("", ID_STARTED),
-        ("bash -c '</dev/tcp/localhost/2181' && echo port is open || exit", "port is open"),
+        ("until nc.openbsd -z localhost 2181; do sleep 0.1; done; echo port is open", "port is open"),
+        (
+            r"! printf 'GET / HTTP/1.0\r\n\r\n' | nc.openbsd localhost 2181 | grep HTTP && echo no web UI || exit",
+            "no web UI",
+        ),
     ];
     assert_serves("bash", &variables, &[ADVERTISE, NO_CHECKS, START_ZOOKEEPER, RUN_CONFLUENT], &steps);
 }

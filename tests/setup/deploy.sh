@@ -2,6 +2,8 @@
 # Installs the checkers of deploy/: kustomize and helm from conda-forge, a program with Kubernetes' validation, and promtool from Debian.
 . "$(dirname "$0")/lib.sh"
 need_or_leave deploy go "Go"
+# The scripts of the image run with the programs of this machine.
+need_package nc.openbsd netcat-openbsd
 take_turns deploy
 from=$repository/tests/deploy/render
 hash=$(inputs_hash "$0" "$from/go.mod" "$from/go.sum" "$from"/*.go)

@@ -106,7 +106,13 @@ impl Visitor {
 
     /// Fails unless the visitor has logged in, or nobody needs to for records. The token does not open `what`.
     pub fn is_known(&self, what: &str) -> Result<(), HttpFailure> {
-        if matches!(self.record_access(), RecordAccess::Open) { Ok(()) } else { self.has_logged_in(what) }
+        match self.record_access() {
+            RecordAccess::Open => Ok(()),
+            RecordAccess::Unavailable { reason } if self.user.is_none() => {
+                Err(HttpFailure::new(StatusCode::FORBIDDEN, reason.to_owned()))
+            }
+            _ => self.has_logged_in(what),
+        }
     }
 
     /// Fails unless the visitor may change something, as far as the ACLs allow it.
@@ -136,12 +142,23 @@ impl Visitor {
 
     pub fn record_access(&self) -> RecordAccess {
         let keys = self.broker.broker_config();
-        match why_no_login(keys, self.address) {
+        match why_no_records(keys, self.address) {
             _ if keys.admin_records_open && !keys.is_secured() => RecordAccess::Open,
             Some(reason) => RecordAccess::Unavailable { reason },
             None => RecordAccess::Login { user: self.user.clone() },
         }
     }
+}
+
+/// A cluster without authentication and ACLs can also show its records without a login.
+fn why_no_records(keys: &BrokerConfig, from: IpAddr) -> Option<&'static str> {
+    let reason = why_no_login(keys, from)?;
+    if keys.is_secured() {
+        return Some(reason);
+    }
+    Some(
+        "a login needs admin.tls=true or a tunnel; admin.records.open=true (KETCD_ADMIN_RECORDS_OPEN) shows the records to everybody",
+    )
 }
 
 pub fn why_no_login(keys: &BrokerConfig, from: IpAddr) -> Option<&'static str> {
@@ -165,16 +182,20 @@ mod tests {
     use super::*;
     use crate::config::{self, LoadOptions, Mode};
 
-    fn why_not(set: &[(&str, &str)], from: [u8; 4]) -> Option<&'static str> {
-        let set = set.iter().map(|(key, value)| format!("{key}={value}")).collect();
+    fn defaults() -> config::Config {
         let defaults = LoadOptions::from_process(Mode::Dev, Arc::new(crate::sys::files::read::text));
-        let options = LoadOptions { env: [].into(), file: None, set, ..defaults };
-        why_no_login(config::load(&options).unwrap().broker(), from.into())
+        config::load(&LoadOptions { env: [].into(), file: None, ..defaults }).unwrap()
     }
 
     #[test]
     fn password_is_not_asked_for_over_an_open_network() {
-        assert_eq!(why_not(&[], [127, 0, 0, 1]), None);
-        assert!(why_not(&[], [10, 0, 0, 1]).unwrap().contains("admin.tls=true"));
+        assert_eq!(why_no_login(defaults().broker(), [127, 0, 0, 1].into()), None);
+        assert!(why_no_login(defaults().broker(), [10, 0, 0, 1].into()).unwrap().contains("admin.tls=true"));
+    }
+
+    #[test]
+    fn cluster_without_logins_names_the_variable_that_opens_its_records() {
+        let reason = why_no_records(defaults().broker(), [10, 0, 0, 1].into());
+        assert!(reason.unwrap().contains("KETCD_ADMIN_RECORDS_OPEN"));
     }
 }

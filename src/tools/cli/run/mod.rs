@@ -217,7 +217,11 @@ pub fn start_error(error: &anyhow::Error) -> Error {
 fn closed_web_ui(node: &Node) -> Option<String> {
     let admin = node.admin_address().filter(|address| address.ip().is_loopback())?;
     let is_broker_open = node.listeners().iter().any(|bound| !bound.address.ip().is_loopback());
+    let token = if node.broker().broker_config().authenticates() { ", with a KETCD_ADMIN_TOKEN" } else { "" };
     is_broker_open.then(|| {
-        format!("closed outside of this container or host; KETCD_ADMIN_LISTEN=:{} opens it", admin.port())
+        format!(
+            "closed outside of this container or host; KETCD_ADMIN_LISTEN=:{} opens it{token}",
+            admin.port()
+        )
     })
 }

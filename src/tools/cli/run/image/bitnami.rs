@@ -72,7 +72,8 @@ pub fn check_passwords(options: &LoadOptions) -> Outcome {
     }
 
     let is_of_bitnami = options.env.keys().any(|name| name.starts_with("KAFKA_CFG_"));
-    let wants_kerberos = options.env.values().any(|value| value.contains("GSSAPI"));
+    let wants_kerberos =
+        file_has(options, "GSSAPI") || options.env.values().any(|value| value.contains("GSSAPI"));
     if is_of_bitnami
         && !may_have_login(options)
         && !wants_kerberos
@@ -95,7 +96,15 @@ fn is_refused(options: &LoadOptions, part: &str) -> bool {
 fn may_have_login(options: &LoadOptions) -> bool {
     let is_jaas =
         |(name, value): (&String, &String)| name.contains("JAAS_CONFIG") || value.contains("login.config");
-    options.file.is_some() || value_of(options, BROKER_PASSWORD).is_some() || options.env.iter().any(is_jaas)
+    file_has(options, "jaas.config")
+        || value_of(options, BROKER_PASSWORD).is_some()
+        || options.env.iter().any(is_jaas)
+}
+
+/// Whether the mounted `server.properties` has `part` outside of its comments.
+fn file_has(options: &LoadOptions, part: &str) -> bool {
+    let text = options.file.as_ref().and_then(|file| (options.read)(file).ok()).unwrap_or_default();
+    text.lines().any(|line| line.contains(part) && !line.trim_start().starts_with(['#', '!']))
 }
 
 fn read_files_of_variables(options: &mut LoadOptions) -> Outcome {
