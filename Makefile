@@ -5,7 +5,7 @@
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help run build dist static portable macos image image-sources deny apt-locks release release-program release-images release-chart release-checksums test smoke smoke-peers test-all release-check packages actionlint lint unit properties fuzz fuzz-smoke metadata broker process tiered browser clients groups-long sim sim-transactions sim-tiering sim-bugs cluster chaos links operators bank torture steps hostile scale real-size instructions applications kubernetes arm upgrades record-release seeded peers bench bench-failover bench-peers bench-topics bench-tiered bench-instructions clean build-needs etcd
+.PHONY: help run build dist static portable macos image image-sources deny apt-locks release release-program release-images release-chart release-checksums test smoke smoke-peers test-all release-check packages actionlint lint unit properties fuzz fuzz-smoke metadata broker process tiered browser clients groups-long sim sim-transactions sim-tiering sim-bugs cluster chaos links operators bank torture steps hostile scale real-size instructions applications kubernetes arm upgrades record-release seeded peers measurements bench bench-failover bench-peers bench-topics bench-tiered bench-instructions clean build-needs etcd
 
 CARGO ?= cargo
 SETUP := tests/setup
@@ -36,8 +36,9 @@ dist: build-needs
 	$(CARGO) build --profile dist --locked
 
 # Build target/static/ketcd as `dist` does, with the C library in it. With --target, the flag does not reach the compiler's plug-ins.
+# By default getrandom looks its function up with dlsym, which finds nothing in a static program, and then needs /dev/urandom.
 static: build-needs
-	RUSTFLAGS="-C target-feature=+crt-static" $(CARGO) build --profile dist --locked --target $(HOST_TUPLE)
+	RUSTFLAGS='-C target-feature=+crt-static --cfg getrandom_backend="linux_getrandom"' $(CARGO) build --profile dist --locked --target $(HOST_TUPLE)
 	install -D $(TARGET_DIR)/$(HOST_TUPLE)/dist/ketcd $(TARGET_DIR)/static/ketcd
 
 # Build both images from source, with Docker or buildah, and run the README's first commands against each.
@@ -290,6 +291,15 @@ record-release: build-needs
 
 # --- Measurements
 
+# Take all figures of docs/measurements.md, with the program of `make run` (45 minutes of an idle machine).
+measurements: build-needs etcd
+	@for peer in python java kafka; do $(SETUP)/$$peer.sh || exit 1; done
+	$(CARGO) bench --locked -p ketcd --no-run --bench peers --bench failover --bench topics
+	$(CARGO) bench --locked -p ketcd --bench peers -- application-3 application-100 application-java-3 \
+		large read latency durable tls replicated replicated-latency
+	$(CARGO) bench --locked -p ketcd --bench failover -- nothing kill stop pause etcd librdkafka java idle
+	$(CARGO) bench --locked -p ketcd --bench topics -- ketcd:100000 ketcd:100000 ketcd:100000
+
 bench: build-needs ## Run the benchmarks
 	$(CARGO) bench --locked -p micro -p ketcd
 
@@ -297,7 +307,7 @@ bench: build-needs ## Run the benchmarks
 bench-failover: build-needs etcd
 	$(CARGO) bench --locked -p ketcd --bench failover
 
-# Measure ketcd and Apache Kafka in turns, and the costs of the machine itself (an hour for each of five rounds); RUNS="application- large" chooses.
+# Measure ketcd and Apache Kafka in turns, and the costs of the machine itself (an hour for each of three rounds); RUNS="application- large" chooses.
 bench-peers: dist etcd
 	@for peer in python kafka; do $(SETUP)/$$peer.sh || exit 1; done
 	KETCD_BENCH_BROKER=$(CURDIR)/target/dist/ketcd $(CARGO) bench --locked -p ketcd --bench peers -- $(RUNS)

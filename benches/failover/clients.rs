@@ -6,12 +6,11 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use harness::measure::rounds;
 use harness::{Cluster, peers};
 
 const TOPIC: &str = "clients";
 const PARTITIONS: usize = 12;
-/// Kills per run.
-const KILLS: u64 = 9;
 /// `reconnect.backoff.max.ms` of librdkafka: after a failed connection, the client does not connect to that broker again for up
 /// to this time. A restarted broker gets this time before the next broker is killed, whose partitions it may then lead.
 const RECONNECT: Duration = Duration::from_secs(10);
@@ -124,14 +123,14 @@ pub async fn longest(client: Client) -> Vec<f64> {
     let sending = RunningClient::start(client, &cluster.bootstraps().join(","));
     let mut gaps = Vec::new();
     let ids = cluster.ids();
-    for kill in 0..KILLS {
+    for kill in 0..rounds() {
         cluster.until_in_sync(TOPIC).await;
         if kill > 0 {
             tokio::time::sleep(RECONNECT).await;
         }
         sending.until_all_flow().await;
         tokio::time::sleep(Duration::from_millis(1_000 + ketcd::types::random::below(1_000))).await;
-        let victim = ids[kill as usize % ids.len()];
+        let victim = ids[kill % ids.len()];
         cluster.kill(victim);
         tokio::time::sleep(RECORDED_AFTER_KILL).await;
         gaps.push(sending.longest_gap());

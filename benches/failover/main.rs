@@ -20,9 +20,7 @@ mod gaps;
 mod many;
 
 use harness::cluster::{Options, REPLICA_LAG};
-use harness::measure::Measurement;
-
-const RUNS: usize = 5;
+use harness::measure::{Measurement, rounds};
 
 /// Brokers with the default lease, which is also Kafka's.
 fn options() -> Options {
@@ -39,7 +37,7 @@ fn main() {
         for fault in gaps::Fault::ALL {
             if wanted(fault.mark()) {
                 let mut runs = Vec::new();
-                for _ in 0..RUNS {
+                for _ in 0..rounds() {
                     runs.push(gaps::longest(fault).await);
                 }
                 Measurement { name: fault.name(), unit: "ms", runs }.print();
@@ -56,7 +54,7 @@ fn main() {
         ] {
             if wanted("create") {
                 let mut runs = Vec::new();
-                for _ in 0..RUNS.min(3) {
+                for _ in 0..rounds() {
                     runs.push(many::created(partitions).await);
                 }
                 Measurement { name, unit: "ms", runs }.print();

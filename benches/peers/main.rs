@@ -1,7 +1,7 @@
 //! ketcd and Apache Kafka in turns on this machine, with the costs of the machine itself in the same run: `make bench-peers`.
 //! Prints a table in markdown and writes it, with every run, to `target/bench-peers`.
 //!
-//! `KETCD_BENCH_ROUNDS` is the number of rounds (5), `KETCD_BENCH_SECONDS` the measured time of each load (3). Names of loads
+//! `KETCD_BENCH_ROUNDS` is the number of rounds (3), `KETCD_BENCH_SECONDS` the measured time of each load (3). Names of loads
 //! as arguments select some: `cargo bench -p ketcd --bench peers -- large durable`. `application-` selects all whose
 //! names begin so. `KETCD_BENCH_KAFKA=0` leaves Kafka out, and `KETCD_BENCH_EARLIER=PATH` adds another build of ketcd.
 //!
@@ -27,15 +27,15 @@ mod wide_transactions;
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use application::Application;
 use cluster::Cluster;
 use harness::Broker;
 use harness::certificates::Authority;
-use harness::measure::{fill_page_cache, program, start_program};
+use harness::measure::{fill_page_cache, program, rounds, start_program};
 use loads::Load;
-use table::Table;
+use table::{Figure, Table};
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 const EARLIER: &str = "KETCD_BENCH_EARLIER";
@@ -122,11 +122,11 @@ fn main() {
     let tls = Tls::write(&folder);
     let directory = || tempfile::tempdir_in(&folder).expect("a directory");
     let mut table = Table::new(&folder);
-    for round in 0..number("KETCD_BENCH_ROUNDS", 5) {
+    for round in 0..rounds() {
         machine::measure(directory().path(), &mut table);
         // The brokers take turns to be first: the next one finds memory in another state.
         let mut order = Subject::chosen();
-        let first = round as usize % order.len();
+        let first = round % order.len();
         order.rotate_left(first);
         for &subject in &order {
             Application::measure_all(&applications, subject, &folder, &tls, &mut table);
@@ -172,7 +172,11 @@ fn measure(subject: Subject, loads: &[Load], folder: &Path, table: &mut Table) {
         return;
     }
     let data = tempfile::tempdir_in(folder).expect("a directory");
+    let begun = Instant::now();
     let mut broker = subject.start(data.path(), &[]);
+    table
+        .add(subject.name(), Figure::new("first start, until it serves", "s", begun.elapsed().as_secs_f64()));
+
     run(subject, loads, &broker, data.path(), table);
     // ketcd unmaps what consumers have read after at most ten seconds.
     std::thread::sleep(Duration::from_secs(11));

@@ -14,6 +14,11 @@ pub fn program() -> OsString {
     std::env::var_os("KETCD_BENCH_BROKER").unwrap_or_else(|| program::path().into())
 }
 
+/// How often a measurement is repeated: `KETCD_BENCH_ROUNDS`, or three times.
+pub fn rounds() -> usize {
+    std::env::var("KETCD_BENCH_ROUNDS").map_or(3, |text| text.parse().expect("a number of rounds"))
+}
+
 /// Starts `dev` of [`program()`]. `KETCD_BENCH_ARGS` are further arguments, for example `--set group.initial.rebalance.delay.ms=3000`.
 pub fn start_broker(data: &Path, arguments: &[&str]) -> Broker {
     start_program(program(), data, arguments)

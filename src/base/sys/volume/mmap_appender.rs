@@ -1,6 +1,6 @@
 //! Stores small pieces in a file's page cache through a map, without a system call for each.
 //!
-//! A `pwrite` of one small record batch costs 1.6 us on the machine of `docs/measurements.md`, a store 0.3, with its part of the page faults.
+//! A `pwrite` of one small record batch costs 1.6 us on a virtual machine with ext4, a store 0.3, with its part of the page faults.
 #![allow(unsafe_code)]
 
 use std::fs::File;
