@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# `make image`: builds both images and tries each. docs/kubernetes.md describes the variables ENGINE, BASES and PROGRAM.
+# `make image`: builds both images and tries each. tests/README.md describes the variables ENGINE, BASES and PROGRAM.
 # shellcheck source=tests/setup/lib.sh
 . "$(dirname "$0")/../setup/lib.sh"
 work=$(mktemp -d)

@@ -2,6 +2,9 @@
 //!
 //! A broker that knows more than the backup writes its own values into etcd before it uses the restored metadata, so they hold for all
 //! brokers. A [`Key::Held`] keeps each restored value until an operator confirms it, or changes that key.
+//!
+//! A broker that was killed knows only its copy, which lacks the changes of its last seconds. If a name was given to a new topic after the
+//! backup, groups lose their offsets of the new topic.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,6 @@
 //! While this broker cannot reach etcd, it asks the other brokers who leads, and lets its clients go there (rules L16, L17).
+//!
+//! A majority of brokers without etcd goes on as in an outage of etcd, so its clients do not find the leaders on the other side.
 
 use std::sync::Arc;
 use std::time::Duration;

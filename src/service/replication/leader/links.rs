@@ -1,4 +1,8 @@
 //! What a leader does when links to its followers break: it removes them early (rule L14), or hands over (rule L15).
+//!
+//! A leader with one follower cannot tell which of the two is cut off, so it stays. If all links between brokers are broken, each leadership goes
+//! round, and again after a pause that doubles. If some replicas reach etcd, but fewer than `min.insync.replicas`, those take over, and writes
+//! with `acks=all` wait for the others.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
