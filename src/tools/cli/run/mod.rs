@@ -16,7 +16,8 @@ use super::prelude::*;
 use super::signals::StopSignals;
 use crate::broker::Broker;
 use crate::broker::election::controlled_shutdown;
-use crate::config::{self, Config, LoadOptions, Mode};
+use crate::config::problem::Severity;
+use crate::config::{self, Config, ConfigErrors, LoadOptions, Mode, Settings};
 use crate::embedded_etcd::StartError;
 use crate::log::OpenError;
 use crate::metadata::MetadataError;
@@ -166,6 +167,15 @@ async fn shut_down(node: Node, second_signal: impl Future<Output = &'static str>
     }
     node.stop().await;
     info!("stopped");
+}
+
+/// Checks each setting alone, before the configuration of a broker is complete.
+fn checked_settings(options: &LoadOptions) -> Outcome<Settings> {
+    let (settings, problems) = config::inspect(options);
+    if problems.iter().any(|problem| problem.severity == Severity::Error) {
+        return Err(refuse(&ConfigErrors { problems }));
+    }
+    Ok(settings)
 }
 
 /// Exit code and help for a start that failed.

@@ -18,13 +18,11 @@ use ketcd_base::info;
 use self::member::Etcd;
 use self::plan::{Container, MemberPlan, Plan};
 use self::quorum::{Quorum, RETRY_PAUSE, lacks_quorum};
-use super::{BrokerArgs, WebUi, closed_web_ui, load, run, unadopted};
-use crate::cli::config::refuse;
+use super::{BrokerArgs, WebUi, checked_settings, closed_web_ui, load, run, unadopted};
 use crate::cli::prelude::*;
 use crate::cli::signals::StopSignals;
 use crate::client::reports::ProblemKind;
-use crate::config::problem::Severity;
-use crate::config::{self, Config, ConfigErrors, Entry, LoadOptions, Settings};
+use crate::config::{self, Config, Entry, LoadOptions, Settings};
 use crate::embedded_etcd;
 use crate::node::Node;
 use crate::sys::files::read::exists;
@@ -81,11 +79,7 @@ pub async fn start(mut options: LoadOptions, args: &BrokerArgs, web_ui: WebUi) -
 }
 
 fn inspect(options: &LoadOptions) -> Outcome<Container> {
-    let (settings, problems) = config::inspect(options);
-    if problems.iter().any(|problem| problem.severity == Severity::Error) {
-        return Err(refuse(&ConfigErrors { problems }));
-    }
-
+    let settings = checked_settings(options)?;
     let data = data_directory(&settings);
     let as_single = config::load(&with_endpoints(options.clone(), Some("embedded".to_owned())));
     Ok(Container {

@@ -21,7 +21,7 @@ use crate::cli::client::bootstrap::{Bootstrap, Source};
 use crate::cli::client::security::ClientSecurityArgs;
 use crate::cli::config::load_options;
 use crate::cli::prelude::*;
-use crate::cli::run::{load, start_error};
+use crate::cli::run::{checked_settings, load, start_error};
 use crate::cli::signals::listen_for;
 use crate::config::{Config, Mode};
 use crate::embedded_etcd::{self, EmbeddedEtcd, EmbeddedOptions, StartError};
@@ -76,6 +76,10 @@ pub async fn run(mut args: DevArgs, count: u8, supervisor: &mut Supervisor) -> O
     };
     reserved.allow_listeners();
     let plan = Plan::new(&ports, &data, &args.set)?;
+    if args.is_for_tests() {
+        // In the file of a node, an unknown key is only a warning, which nobody would read.
+        checked_settings(&args.load_options())?;
+    }
     let config = write_files(&plan, &args)?;
 
     let file = data.join(embedded_etcd::FILE_NAME);
@@ -131,8 +135,7 @@ fn write_files(plan: &Plan, args: &DevArgs) -> Outcome<Config> {
     }
 
     let first = plan.nodes.first().map(|node| node.file.clone());
-    // The file has these keys too, but there an unknown one is only a warning.
-    let mut options = load_options(Mode::Broker, first, args.set.clone());
+    let mut options = load_options(Mode::Broker, first, Vec::new());
     for name in hidden_variables(args) {
         options.env.remove(&name);
     }
