@@ -202,4 +202,8 @@ fn names_that_differ_only_in_case_are_refused_where_folders_ignore_it() {
     std::fs::write(data.path().join(".LOCK"), "").unwrap();
     broker.start();
     assert!(broker.run(&["topic", "create", "ORDERS"]).stderr.contains("ignores case"));
+
+    assert!(broker.run(&["topic", "create", "events", "Events"]).stderr.contains("ignores case"));
+    let topics = broker.run(&["topic", "list"]).stdout.to_lowercase();
+    assert_eq!(topics.matches("events").count(), 1, "{topics}");
 }

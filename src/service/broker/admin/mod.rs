@@ -4,6 +4,7 @@ pub mod adoption;
 pub mod auto_create;
 pub mod change_partitions;
 mod cluster;
+mod collisions;
 pub mod configs;
 pub mod delete_topics;
 pub mod elect_leaders;
@@ -17,6 +18,7 @@ pub mod undelete;
 use std::sync::Arc;
 
 use self::auto_create::AutoCreations;
+use self::collisions::Collisions;
 use super::context::BrokerContext;
 use super::election::after_restore::AfterRestore;
 use super::strays::StrayLogs;
@@ -29,8 +31,7 @@ pub struct Admin {
     strays: Arc<StrayLogs>,
     restore: Arc<AfterRestore>,
     tiering: Arc<Tiering>,
-    /// Topics whose names differ only in case would share their folders.
-    folders_ignore_case: bool,
+    collisions: Collisions,
     /// The limit of topics that Metadata requests create.
     pub auto_creations: AutoCreations,
 }
@@ -48,7 +49,7 @@ impl Admin {
             strays,
             restore,
             tiering,
-            folders_ignore_case,
+            collisions: Collisions::new(folders_ignore_case),
             auto_creations: AutoCreations::default(),
         })
     }

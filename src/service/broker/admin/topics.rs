@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -71,26 +70,6 @@ impl Admin {
         strays.iter().filter_map(|stray| stray.partition.as_ref()).any(|partition| partition.topic == *name)
     }
 
-    fn check_collisions(&self, image: &ClusterImage, name: &TopicName) -> Result<(), ApiError> {
-        let refusal = |other: &TopicName, why: &str| {
-            let message = format!("Topic '{name}' collides with existing topic: {other}{why}");
-            ApiError::new(ErrorCode::InvalidTopicException, message)
-        };
-        if let Some(other) = colliding(image, name) {
-            return Err(refusal(&other, ""));
-        }
-
-        // A topic that is being deleted may still have its folders.
-        let differs_in_case =
-            |other: &&TopicName| *other != name && other.as_str().eq_ignore_ascii_case(name.as_str());
-        if self.folders_ignore_case
-            && let Some(other) = image.topics.values().map(|topic| &topic.name).find(differs_in_case)
-        {
-            return Err(refusal(other, ", because the file system of log.dirs ignores case"));
-        }
-        Ok(())
-    }
-
     /// Creates a topic and waits until this broker serves it. With `validate_only` nothing is changed, and the topic has the zero id.
     pub async fn create_topic(
         &self,
@@ -98,6 +77,7 @@ impl Admin {
         validate_only: bool,
         timeout: Duration,
     ) -> Result<NewTopic, ApiError> {
+        let _turn = self.collisions.lock(&spec.name).await;
         let image = self.image_to_place_by().await;
         let name = TopicName::new(&spec.name).map_err(|why| refusals::invalid_name(&spec.name, &why))?;
         if name.as_str() == kraft_records::TOPIC {
@@ -114,7 +94,7 @@ impl Admin {
             );
             return Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, message));
         }
-        self.check_collisions(&image, &name)?;
+        self.collisions.check(&image, &name)?;
         let adopted = match spec.configs.remove(TOPIC_ID_CONFIG) {
             Some(_) if spec.places_partitions() => {
                 return Err(ApiError::invalid(format!(
@@ -360,24 +340,6 @@ fn candidates(image: &ClusterImage, replicas: i32) -> Vec<Candidate> {
         chosen.extend(unwilling);
     }
     chosen.into_iter().map(|live| Candidate::of(live)).collect()
-}
-
-/// A topic whose name differs only in `.` and `_`. The search tries only prefixes of existing names.
-fn colliding(image: &ClusterImage, name: &TopicName) -> Option<TopicName> {
-    let first_from = |text: &str| {
-        let mut names = image.topic_names.range::<_, str>((Bound::Included(text), Bound::Unbounded));
-        names.next().map(|(name, _)| name)
-    };
-    let mut parts = name.as_str().split(['.', '_']);
-    let mut spellings = vec![parts.next()?.to_owned()];
-    for part in parts {
-        let longer =
-            spellings.iter().flat_map(|text| ['.', '_'].map(|between| format!("{text}{between}{part}")));
-        let is_in_use = |text: &String| first_from(text).is_some_and(|name| name.as_str().starts_with(text));
-        spellings = longer.filter(is_in_use).collect();
-    }
-    let mut others = spellings.iter().filter(|text| *text != name.as_str());
-    others.find_map(|text| image.topic(text)).map(|topic| topic.name.clone())
 }
 
 fn added_replicas(
