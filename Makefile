@@ -296,8 +296,8 @@ measurements: build-needs etcd
 	@for peer in python java kafka; do $(SETUP)/$$peer.sh || exit 1; done
 	$(CARGO) bench --locked -p ketcd --no-run --bench peers --bench failover --bench topics
 	$(CARGO) bench --locked -p ketcd --bench peers -- application-3 application-100 application-java-3 \
-		large read latency durable tls replicated replicated-latency
-	$(CARGO) bench --locked -p ketcd --bench failover -- nothing kill stop pause etcd librdkafka java idle
+		large read latency durable tls replicated
+	$(CARGO) bench --locked -p ketcd --bench failover -- nothing kill stop pause etcd librdkafka java
 	$(CARGO) bench --locked -p ketcd --bench topics -- ketcd:100000 ketcd:100000 ketcd:100000
 
 bench: build-needs ## Run the benchmarks

@@ -178,7 +178,7 @@ fn measure(subject: Subject, loads: &[Load], folder: &Path, table: &mut Table) {
         .add(subject.name(), Figure::new("first start, until it serves", "s", begun.elapsed().as_secs_f64()));
 
     run(subject, loads, &broker, data.path(), table);
-    // ketcd unmaps what consumers have read after at most ten seconds.
+    // ketcd unmaps most of what consumers have read within ten seconds.
     std::thread::sleep(Duration::from_secs(11));
     table.add(subject.name(), cpu::resident_memory(broker.pid()));
     broker.stop();
