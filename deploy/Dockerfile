@@ -41,14 +41,17 @@ COPY --from=authorities /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=program /ketcd /usr/bin/ketcd
 COPY deploy/kafka/run /etc/kafka/docker/run
 COPY deploy/kafka/confluent /etc/confluent/docker
+COPY deploy/kafka/bitnami /opt/bitnami/scripts/kafka
 COPY deploy/kafka/bin /usr/local/bin
-# The user of apache/kafka: volumes that it wrote stay readable. Testcontainers writes scripts as this user.
+# The user of apache/kafka: volumes that it wrote stay readable. Testcontainers writes scripts as this user. Any other, such as Bitnami's 1001,
+# has the group 0.
 RUN useradd --uid 1000 --home-dir /home/appuser --create-home appuser \
  && mkdir -p /var/lib/kafka/data /mnt/shared/config /opt/kafka /opt/bitnami/kafka /bitnami/kafka/data /tmp/kraft-combined-logs /tmp/kafka-logs \
  && ln -s /usr/local/bin /opt/kafka/bin \
  && ln -s /usr/local/bin /opt/bitnami/kafka/bin \
  && find /usr/local/bin -mindepth 1 ! -name '*.sh' -exec ln -s {} /usr/bin \; \
- && chown -R appuser /var/lib/kafka /bitnami /tmp/kraft-combined-logs /tmp/kafka-logs /opt/kafka /etc/confluent/docker
+ && chown -R appuser:0 /var/lib/kafka /bitnami /tmp/kraft-combined-logs /tmp/kafka-logs /opt/kafka /etc/confluent/docker \
+ && chmod -R g+w /var/lib/kafka /bitnami /tmp/kraft-combined-logs /tmp/kafka-logs
 USER appuser
 WORKDIR /home/appuser
 EXPOSE 9092

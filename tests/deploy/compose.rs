@@ -277,6 +277,14 @@ fn broker_of_bitnami_without_listeners_advertises_its_host_name() {
 }
 
 #[test]
+fn start_scripts_of_bitnami_start_the_broker() {
+    let Some(mut services) = start("KAFKA_CFG_LISTENERS=PLAINTEXT://:9092") else { return };
+    services.ok("cd /opt/bitnami/scripts/kafka && ./setup.sh");
+    services.exec("./entrypoint.sh ./run.sh &", "Kafka Server started");
+    services.ok("kafka-topics.sh --create --topic orders --bootstrap-server localhost:9092");
+}
+
+#[test]
 fn errors_name_the_variables_of_bitnami_that_lack_a_password() {
     let Some(mut services) = start("KAFKA_CFG_LISTENERS=SASL_PLAINTEXT://:9092") else { return };
     for (variables, cause) in [

@@ -73,3 +73,7 @@ echo "ok: $image runs the health checks of Compose files"
 
 # shellcheck disable=SC2016
 $client env A-B=1 /bin/sh -c '! false &>/dev/null && env | grep -qx A-B=1 && [ -n "$BASH" ]' || fail "sh is not bash"
+
+as_bitnami=(buildah run --user 1001:0 "$name-client" --)
+[ "$engine" = buildah ] || as_bitnami=(docker exec --user 1001:0 "$name")
+"${as_bitnami[@]}" touch /var/lib/kafka/data/file /bitnami/kafka/data/file || fail "Bitnami's user cannot write to the log directories"

@@ -1,0 +1,3 @@
+#!/bin/sh
+# Runs its arguments. Unlike in Bitnami's image, nothing must be set up before.
+exec "$@"

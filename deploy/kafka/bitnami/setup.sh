@@ -1,0 +1,2 @@
+#!/bin/sh
+# Nothing to write: the broker reads its variables itself.
