@@ -91,6 +91,12 @@ fn command_gets_the_brokers_and_its_own_variables_and_decides_the_exit_code() {
 }
 
 #[test]
+fn command_keeps_the_limit_of_open_files_that_the_broker_raises() {
+    let (_, text) = Laptop(directory()).run(r#"sh -c 'ulimit -Sn 256; ketcd dev -- sh -c "ulimit -Sn"'"#);
+    assert!(text.starts_with("256\n"), "{text}");
+}
+
+#[test]
 fn topic_that_cannot_be_created_fails_the_start() {
     let laptop = Laptop(directory());
     for kind in KINDS {
@@ -165,6 +171,15 @@ fn fixture_serves_until_its_input_closes_also_without_a_killed_node() {
         assert!(pids(&ready).into_iter().all(is_gone));
         assert_eq!(laptop.folders(), 0);
     }
+}
+
+#[test]
+fn admin_port_on_all_interfaces_has_a_url_that_a_browser_opens() {
+    let laptop = Laptop(directory());
+    let mut running = laptop.start(&format!("{FIXTURE} --set admin.listen=:0"));
+    let ready = running.ready();
+    assert!(ready["brokers"][0]["admin"].as_str().unwrap().starts_with("http://localhost:"), "{ready}");
+    running.child.wait().unwrap();
 }
 
 #[test]

@@ -3,6 +3,8 @@
 
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, Write as _};
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
 use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -28,6 +30,15 @@ pub fn raise_limits() -> Limits {
     // If this fails, the soft limit is unchanged, and `limits` returns it.
     let _ = setrlimit(Resource::Nofile, Rlimit { current, ..limit });
     limits()
+}
+
+/// Gives the command the present limit of open files, also if [`raise_limits`] is called before it starts.
+pub fn keep_limits_for(command: &mut Command) {
+    let limit = getrlimit(Resource::Nofile);
+    // SAFETY: between fork and exec only one system call is made; nothing is allocated and no lock is taken.
+    unsafe {
+        command.pre_exec(move || Ok(setrlimit(Resource::Nofile, limit)?));
+    }
 }
 
 pub fn limits() -> Limits {

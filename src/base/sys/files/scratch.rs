@@ -16,7 +16,8 @@ const MARKER: &str = ".temporary";
 #[derive(Debug)]
 pub struct ScratchDir {
     path: PathBuf,
-    _marker: File,
+    /// Open and locked until the removal.
+    marker: Option<File>,
 }
 
 impl ScratchDir {
@@ -30,7 +31,7 @@ impl ScratchDir {
         let mut marker = File::create_new(path.join(MARKER))?;
         marker.lock()?;
         marker.write_all(name.as_bytes())?;
-        Ok(Self { path, _marker: marker })
+        Ok(Self { path, marker: Some(marker) })
     }
 
     pub fn path(&self) -> &Path {
@@ -56,10 +57,10 @@ impl ScratchDir {
         let marker = File::open(path.join(MARKER)).ok()?;
         let is_abandoned =
             io::read_to_string(&marker).ok()? == name && marker.try_lock().is_ok() && !may_have_broker(&path);
-        is_abandoned.then(|| Self { path, _marker: marker })
+        is_abandoned.then(|| Self { path, marker: Some(marker) })
     }
 
-    fn remove(&self) -> io::Result<()> {
+    fn remove(&mut self) -> io::Result<()> {
         // The nodes of a cluster can outlive the owner, and would create the directory again, without its marker.
         let subdirectories = subdirectories(&self.path)?;
         if subdirectories.iter().any(|node| may_have_broker(node)) {
@@ -68,6 +69,9 @@ impl ScratchDir {
 
         // ORDER: the marker outlasts the logs, so that a later process completes a removal that is interrupted.
         subdirectories.iter().try_for_each(fs::remove_dir_all)?;
+
+        // NFS and FUSE only rename a file that is open, which would keep the directory.
+        drop(self.marker.take());
         fs::remove_dir_all(&self.path)
     }
 }

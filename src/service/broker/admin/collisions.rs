@@ -35,7 +35,8 @@ impl Collisions {
 
     pub fn check(&self, image: &ClusterImage, name: &TopicName) -> Result<(), ApiError> {
         let refusal = |other: &TopicName, why: &str| {
-            let message = format!("Topic '{name}' collides with existing topic: {other}{why}");
+            let state = if image.topic_names.contains_key(other) { "existing" } else { "deleted" };
+            let message = format!("Topic '{name}' collides with {state} topic: {other}{why}");
             ApiError::new(ErrorCode::InvalidTopicException, message)
         };
 

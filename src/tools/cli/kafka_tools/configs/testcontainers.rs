@@ -50,7 +50,8 @@ pub async fn advertise(listeners: &str) -> Outcome {
             .map_err(|error| Error::cannot_write(&file, &error))?;
         retry(Some(API_TIMEOUT), async || check_advertised(&local, address).await).await?;
     }
-    Ok(host::write_to_container_log(AWAITED_LINE)?)
+    host::write_to_container_log(AWAITED_LINE)
+        .map_err(|error| Error::failure(format!("the log of the container cannot be written: {error}")))
 }
 
 async fn check_advertised(local: &str, address: &str) -> Outcome {

@@ -102,7 +102,11 @@ fn dev_flags(
 
 fn admin_url(node: &Node) -> Option<String> {
     let scheme = if node.broker().broker_config().admin_tls { "https" } else { "http" };
-    Some(format!("{scheme}://{}", node.admin_address()?))
+    let address = node.admin_address()?;
+    if address.ip().is_unspecified() {
+        return Some(format!("{scheme}://localhost:{}", address.port()));
+    }
+    Some(format!("{scheme}://{address}"))
 }
 
 fn ready(node: &Node, data: PathBuf, security: Option<&DevSecurity>) -> Ready {

@@ -13,6 +13,7 @@ use crate::cli::prelude::*;
 use crate::cli::signals::listen_for;
 use crate::config::initial_topics::InitialTopic;
 use crate::sys::child::{Child, Ended};
+use crate::sys::host;
 use crate::sys::signals::{Signal, Signals};
 
 /// The exit codes of shells.
@@ -38,6 +39,7 @@ impl Supervisor {
         let command = args.command.split_first().map(|(program, arguments)| {
             let mut command = Command::new(program);
             command.args(arguments);
+            host::keep_limits_for(&mut command);
             command
         });
         let mut signals = vec![Signal::TERM, Signal::INT, Signal::HUP];
