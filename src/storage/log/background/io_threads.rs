@@ -164,7 +164,11 @@ impl Storage {
     pub fn settle(&self) {
         // A closed tracker still counts new jobs.
         self.0.unfinished.close();
-        pollster::block_on(self.0.unfinished.wait());
+
+        // The thread that ended the last job may wake the waiters only after the next job was queued.
+        while !self.0.unfinished.is_empty() {
+            pollster::block_on(self.0.unfinished.wait());
+        }
     }
 
     /// Runs `job` on a thread for `work` and returns its result; `None` if it panicked.
@@ -211,6 +215,8 @@ pub(in crate::log) fn join(thread: JoinHandle<()>) {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
     use super::*;
 
     #[test]
@@ -223,6 +229,26 @@ mod tests {
         assert_eq!(first.wait_blocking(), Some(1));
         assert_eq!(second.wait_blocking(), None);
         assert_eq!(third.wait_blocking(), Some(3));
+    }
+
+    #[test]
+    fn settle_waits_for_a_job_although_others_keep_ending() {
+        let storage = Storage::start(1);
+        let is_done = Arc::new(AtomicBool::new(false));
+        let was_done = || {
+            let done = Arc::clone(&is_done);
+            storage.run(Work::Maintenance, move || done.store(true, Ordering::Release));
+            storage.settle();
+            is_done.swap(false, Ordering::Acquire)
+        };
+
+        std::thread::scope(|scope| {
+            let waiter = scope.spawn(|| (0..50_000).all(|_| was_done()));
+            while !waiter.is_finished() {
+                drop(storage.0.unfinished.token());
+            }
+            assert!(waiter.join().unwrap());
+        });
     }
 
     #[test]
