@@ -35,9 +35,14 @@ pub fn raise_limits() -> Limits {
 /// Gives the command the present limit of open files, also if [`raise_limits`] is called before it starts.
 pub fn keep_limits_for(command: &mut Command) {
     let limit = getrlimit(Resource::Nofile);
+    let before_exec = move || {
+        // If this fails, the command runs with the raised limit.
+        let _ = setrlimit(Resource::Nofile, limit);
+        Ok(())
+    };
     // SAFETY: between fork and exec only one system call is made; nothing is allocated and no lock is taken.
     unsafe {
-        command.pre_exec(move || Ok(setrlimit(Resource::Nofile, limit)?));
+        command.pre_exec(before_exec);
     }
 }
 
