@@ -36,9 +36,11 @@ dist: build-needs
 	$(CARGO) build --profile dist --locked
 
 # Build target/static/ketcd as `dist` does, with the C library in it. With --target, the flag does not reach the compiler's plug-ins.
-# By default getrandom looks its function up with dlsym, which finds nothing in a static program, and then needs /dev/urandom.
+# By default two crates look a function up with dlsym, which finds nothing in a static program. Then getrandom needs /dev/urandom, and
+# rustix does not find the vDSO, so that it reads the clock with a system call. Its feature `runtime` links that function.
 static: build-needs
-	RUSTFLAGS='-C target-feature=+crt-static --cfg getrandom_backend="linux_getrandom"' $(CARGO) build --profile dist --locked --target $(HOST_TUPLE)
+	RUSTFLAGS='-C target-feature=+crt-static --cfg getrandom_backend="linux_getrandom"' \
+	$(CARGO) build --profile dist --locked --target $(HOST_TUPLE) --features rustix/runtime
 	install -D $(TARGET_DIR)/$(HOST_TUPLE)/dist/ketcd $(TARGET_DIR)/static/ketcd
 
 # Build both images from source, with Docker or buildah, and run the README's first commands against each.

@@ -6,6 +6,7 @@ version=$(sed -n 's/^version = "\(.*\)"/\1/p' "$repository/Cargo.toml")
 artifacts=$(realpath "$1")
 need_package ip iproute2
 need_package dnsmasq dnsmasq-base
+need_package strace strace
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 cd "$work"
@@ -18,6 +19,18 @@ venv/bin/pip install --quiet --no-index --find-links "$artifacts" "ketcd==$versi
 mkdir -p root/{etc,tmp}
 tar -xf "$artifacts/ketcd-$version-linux-$(uname -m).tar.gz" -C root
 "$repository/tests/packages/try.sh" root/ketcd
+
+# A system call for each reading of the clock makes small requests a quarter slower. On a machine that has no clock in its vDSO, date makes
+# one too. The processor time of a thread always needs one.
+calls_for_clock() {
+    strace --follow-forks --trace clock_gettime --output calls "$@" >/dev/null
+    awk '/CLOCK_(BOOTTIME|MONOTONIC|REALTIME)/ { calls++ } END { print calls + 0 }' calls
+}
+calls=$(echo hi | calls_for_clock root/ketcd dev -- root/ketcd topic produce t)
+if [ "$calls" != 0 ] && [ "$(calls_for_clock date)" = 0 ]; then
+    fail "the program has read the clock with $calls system calls"
+fi
+echo "ok: the program reads the clock as the programs of this machine do"
 
 # This root has no libraries. A lookup that obeyed its nsswitch.conf would end at the module that is missing.
 echo 'hosts: mdns4_minimal [UNAVAIL=return] files dns' >root/etc/nsswitch.conf
