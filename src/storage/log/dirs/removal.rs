@@ -35,15 +35,16 @@ impl LogDirs {
             drop(log.close_files());
         }
 
-        let end = if log.is_recovered() { log.log_end_offset().get() } else { UNKNOWN_END };
-        let deletion = Deletion {
-            reason,
-            offsets: log.log_start_offset().get()..end,
-            delay_ms: log.config().file_delete_delay_ms,
-            missed_election,
-            topic: Some(log.topic_id()),
-        };
-        self.close_and_remove(&mut self.shared.logs.lock(), log, Disposal::Deleted(deletion))
+        self.close_and_remove(&mut self.shared.logs.lock(), log, move |log| {
+            let end = if log.is_recovered() { log.log_end_offset().get() } else { UNKNOWN_END };
+            Disposal::Deleted(Deletion {
+                reason,
+                offsets: log.log_start_offset().get()..end,
+                delay_ms: log.config().file_delete_delay_ms,
+                missed_election,
+                topic: Some(log.topic_id()),
+            })
+        })
     }
 
     /// The last removals of a partition's records on this broker, since its start.
@@ -51,12 +52,12 @@ impl LogDirs {
         self.shared.log_dirs.iter().flat_map(|log_dir| log_dir.past_removals(partition)).collect()
     }
 
-    /// Closes a log and removes its files.
+    /// Closes a log and removes its files. `disposal` sees the log after its pending work.
     pub(super) fn close_and_remove(
         &self,
         logs: &mut HashMap<TopicPartition, Arc<Log>>,
         log: &Arc<Log>,
-        disposal: Disposal,
+        disposal: impl FnOnce(&Log) -> Disposal + Send + 'static,
     ) -> MaybeFuture<Result<(), Unusable>> {
         let name = Box::new(self.shared.names.take(log.partition()));
         if logs.get(log.partition()).is_some_and(|open| Arc::ptr_eq(open, log)) {
@@ -64,7 +65,12 @@ impl LogDirs {
             log.log_dir().logs.fetch_sub(1, Ordering::Relaxed);
         }
         let (done, step) = MaybeFuture::promise(|| Err(Unusable::Closed));
-        log.close_and_remove(Removal { partition: log.partition().clone(), name, disposal, done });
+        log.close_and_remove(move |log| Removal {
+            partition: log.partition().clone(),
+            name,
+            disposal: disposal(log),
+            done,
+        });
         step
     }
 
@@ -92,7 +98,9 @@ impl LogDirs {
     pub fn keep_log(&self, log: &Arc<Log>, why: &'static str) -> MaybeFuture<Result<(), Unusable>> {
         // The log's queue runs this first. If it fails, a later use recovers the log.
         drop(log.close_files());
-        self.close_and_remove(&mut self.shared.logs.lock(), log, Disposal::Stray(log.log_start_offset(), why))
+        self.close_and_remove(&mut self.shared.logs.lock(), log, move |log| {
+            Disposal::Stray(log.log_start_offset(), why)
+        })
     }
 
     /// As [`LogDirs::keep_log`], for a log that was found on the disk and never opened.

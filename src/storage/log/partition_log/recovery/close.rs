@@ -127,9 +127,15 @@ impl Log {
         })
     }
 
-    /// Closes the log permanently after its pending work, and passes `removal` to its log directory.
-    pub(in crate::log) fn close_and_remove(self: &Arc<Self>, removal: Removal) {
+    /// Closes the log permanently after its pending work, and passes the result of `removal` to its log directory.
+    pub(in crate::log) fn close_and_remove(
+        self: &Arc<Self>,
+        removal: impl FnOnce(&Self) -> Removal + Send + 'static,
+    ) {
         self.enqueue(Work::Append, move |log, state| {
+            // ORDER: after the pending work, which may move the log start. With an older one, a stray would seem to have lost records.
+            let removal = removal(log);
+
             // The creation of a new log may have failed after that of its directory.
             let was_new = matches!(state, WriterState::Closed(Closed::New))
                 && !log.syncs.directory_dirty.load(Ordering::Acquire);

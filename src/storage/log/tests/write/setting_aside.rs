@@ -1,8 +1,9 @@
 //! Records that a leader lacks become strays (rule F3), and no record is removed without evidence (rule S14).
 
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 
 use super::following::{follow, offsets, reopened, small};
+use crate::log::background::io_threads::Work;
 use crate::log::testing::*;
 use crate::log::{Diverged, Log, RemovalReason, Stray};
 use crate::telemetry::labels::RemovalLabel;
@@ -30,6 +31,16 @@ fn adopt_only_stray(fixture: &Fixture) -> Arc<Log> {
         .unwrap();
     log.ready().wait_blocking().unwrap();
     log
+}
+
+/// Calls `request` while the log is busy, so that all of its requests are queued before the first one runs.
+fn while_busy<T>(log: &Arc<Log>, request: impl FnOnce() -> T) -> T {
+    let (_release, held) = mpsc::channel::<()>();
+    log.enqueue(Work::Append, move |_, _| {
+        // Returns when the sender is dropped.
+        let _ = held.recv();
+    });
+    request()
 }
 
 #[test]
@@ -111,6 +122,44 @@ fn replica_that_was_moved_away_is_kept_if_it_has_missed_an_unclean_election() {
         let fixture = Fixture::new();
         fixture.dirs().delete_log(&log_with(&fixture, 0..4), ANY_REASON, election).wait_blocking().unwrap();
         assert_eq!(fixture.dirs().set_aside(|_| false).len(), kept, "{election:?}");
+    }
+}
+
+#[test]
+fn empty_replica_that_is_moved_away_while_it_restarts_leaves_no_stray() {
+    let fixture = Fixture::new();
+    let log = log_with(&fixture, []);
+
+    let deletion = while_busy(&log, || {
+        drop(log.restart_at(at(69), RemovalReason::LeaderStart { epoch: ELECTION, start: at(69) }));
+        fixture.dirs().delete_log(&log, ANY_REASON, Some(ELECTION))
+    });
+    deletion.wait_blocking().unwrap();
+
+    assert_eq!(strays(&fixture), []);
+}
+
+#[test]
+fn stray_begins_after_the_records_whose_removal_was_still_queued() {
+    for cause in ["moved away", "kept", "name is taken"] {
+        let fixture = Fixture::new();
+        let dirs = fixture.dirs();
+        let log = log_with(&fixture, 0..12);
+        log.update_high_watermark(at(12));
+
+        let removal = while_busy(&log, || {
+            drop(log.raise_log_start(at(7), RemovalReason::LeaderStart { epoch: ELECTION, start: at(7) }));
+            match cause {
+                "moved away" => dirs.delete_log(&log, ANY_REASON, Some(ELECTION)),
+                "kept" => dirs.keep_log(&log, "a test"),
+                _ => dirs.open_log(log.partition(), topic_id(2), Arc::new(small())).unwrap().settled(),
+            }
+        });
+        removal.wait_blocking().unwrap();
+
+        let adopted = adopt_only_stray(&fixture);
+        assert_eq!(adopted.log_start_offset(), at(7), "{cause}");
+        assert_eq!(offsets(&adopted), Vec::from_iter(7..12), "{cause}");
     }
 }
 
