@@ -468,7 +468,7 @@ pub(in crate::broker) async fn read_with_aborted(
             return Ok((read, if read_committed { aborted } else { Vec::new() }));
         }
 
-        if partition.is_lost_before_start(from) {
+        if partition.is_lost_before_first_record(from) {
             from = log.log_start_offset();
             continue;
         }

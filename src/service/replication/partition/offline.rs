@@ -144,11 +144,13 @@ impl Partition {
         *lost = Some(Missing { from: earlier.unwrap_or(missing).from, to: missing.to });
     }
 
-    /// Whether only lost records lie between the offset `from` and the log start. A consumer there reads on: as out of range, most would skip
-    /// the whole log.
-    pub fn is_lost_before_start(&self, from: Offset) -> bool {
+    /// Whether only lost records lie between the offset `from` and the first record. A consumer there reads on: as out of range, most would
+    /// skip the whole log. In an empty log it is out of range, because no record would move it to the end.
+    pub fn is_lost_before_first_record(&self, from: Offset) -> bool {
         let start = self.log.log_start_offset();
-        from < start && self.lost().is_some_and(|lost| lost.from <= from && lost.to == start)
+        from < start
+            && start < self.log.log_end_offset()
+            && self.lost().is_some_and(|lost| lost.from <= from && lost.to == start)
     }
 
     /// Makes the next leadership wait for `end`, which the log has once reached, and skip the offsets that it lacks. To be called before

@@ -2,8 +2,9 @@
 
 use std::fs;
 
-use harness::eventually;
 use harness::process::command;
+use harness::{client, eventually};
+use ketcd::protocol::error::ErrorCode;
 
 use super::{Brokers, RECORDS, SMALL_SEGMENTS, consume};
 
@@ -74,6 +75,29 @@ async fn log_begins_after_the_oldest_segment_if_that_is_removed_on_all_brokers()
 
     is_reported_until_accepted(&mut brokers, &format!("t-0 from offset 0 to {} or later", second - 1)).await;
     brokers.until_consumed(&Vec::from_iter(second..=last)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn consumer_is_out_of_range_if_no_record_follows_the_removed_segments() {
+    let Some(mut brokers) = Brokers::filled(&[1], &[]).await else { return };
+    brokers
+        .restart_all_after(|it| {
+            // An empty active segment, as after a roll, is all that remains.
+            let segment = &it.files(1, "t-0", ".log")[0];
+            fs::write(segment.with_file_name(format!("{RECORDS:020}.log")), "").unwrap();
+            fs::remove_file(segment).unwrap();
+        })
+        .await;
+    brokers
+        .until_command("cluster health", 1, &format!("t-0 from offset 0 to {} or later", RECORDS - 1))
+        .await;
+
+    let response = client::fetch(&mut brokers.leader_of_t().await, "t", 0, 0).await;
+    assert_eq!(client::code(response.error_code), ErrorCode::OffsetOutOfRange);
+
+    let next = brokers.put("new", Some("v")).await;
+    let consumed = consume(&mut brokers.leader_of_t().await, "t", 0, 0).await;
+    assert_eq!(consumed, Ok(vec![(next, "v".to_owned())]));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
