@@ -2,9 +2,14 @@
 
 use std::io::Write as _;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Output, Stdio};
+use std::sync::mpsc;
+use std::time::Duration;
 
-use crate::REQUEST_TIMEOUT;
+use crate::{REQUEST_TIMEOUT, TIMEOUT};
+
+/// A command that hangs must fail its test, or the output of that is never shown. One command may wait for several things in turn.
+const COMMAND_TIMEOUT: Duration = TIMEOUT.saturating_mul(5);
 
 /// The program that cargo has built beside this test or benchmark.
 pub fn path() -> PathBuf {
@@ -60,10 +65,17 @@ pub fn run_with(arguments: &[&str], input: &str) -> CommandOutput {
     let mut child = command.spawn().expect("ketcd is built");
     // A command that does not read stdin may have ended already.
     child.stdin.take().expect("piped").write_all(input.as_bytes()).ok();
-    let output = child.wait_with_output().expect("a child can be waited for");
+    let output = wait_for_output(child).unwrap_or_else(|| panic!("{arguments:?} does not end"));
     let [stdout, stderr] = [output.stdout, output.stderr].map(|text| String::from_utf8(text).expect("UTF-8"));
     let code = output.status.code().unwrap_or_else(|| panic!("{arguments:?}: {}\n{stderr}", output.status));
     CommandOutput { code, stdout, stderr }
+}
+
+/// `None` after [`COMMAND_TIMEOUT`]. The child then ends with the test program.
+fn wait_for_output(child: Child) -> Option<Output> {
+    let (sender, ended) = mpsc::channel();
+    std::thread::spawn(move || sender.send(child.wait_with_output()));
+    Some(ended.recv_timeout(COMMAND_TIMEOUT).ok()?.expect("a child can be waited for"))
 }
 
 /// [`run`] for tests to which the stream does not matter: the exit code, and stdout followed by stderr.
