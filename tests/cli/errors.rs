@@ -6,9 +6,9 @@ use std::net::TcpListener;
 use harness::Ports;
 use harness::program::{command, run};
 
-/// A listener that sends `answer` to the first connection after its first bytes, and closes it.
+/// A listener that sends `response` to the first connection after its first bytes, and closes it.
 fn fake_listener(response: &'static [u8]) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let listener = TcpListener::bind(Ports::reserve().address()).unwrap();
     let address = listener.local_addr().unwrap().to_string();
     std::thread::spawn(move || {
         let (mut socket, _) = listener.accept().unwrap();

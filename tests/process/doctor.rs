@@ -20,7 +20,7 @@ fn finds(bootstrap: &str, passed: &[&str], expected: &[&str]) {
 
 /// A server that sends each of its responses to one request and then closes the connection.
 fn answers(responses: &'static [&'static [u8]]) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let listener = TcpListener::bind(Ports::reserve().address()).unwrap();
     let address = listener.local_addr().unwrap().to_string();
     std::thread::spawn(move || {
         let (mut socket, _) = listener.accept().unwrap();

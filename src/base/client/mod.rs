@@ -404,9 +404,9 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::TcpListener;
 
-    /// A server that reads one frame and answers with `answer`, then closes.
+    /// A server that reads one frame and answers with `response`, then closes.
     async fn single_response(response: &'static [u8]) -> String {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let listener = TcpListener::bind(Ports::reserve().address()).await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         tokio::spawn(async move {
             let (mut socket, _) = listener.accept().await.unwrap();
@@ -465,7 +465,7 @@ mod tests {
 
     #[tokio::test]
     async fn call_fails_after_the_timeout_without_an_answer() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let listener = TcpListener::bind(Ports::reserve().address()).await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let error = BrokerConn::connect(&address, "test", Duration::from_millis(30)).await.unwrap_err();
         assert!(matches!(&error, ClientError::Timeout { api, .. } if *api == "ApiVersions"), "{error}");

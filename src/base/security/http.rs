@@ -280,7 +280,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_the_configured_login_is_sent_and_as_it_is_written() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let listener = TcpListener::bind(support::Ports::reserve().address()).await.unwrap();
         let url = format!("http://other:login@{}/keys", listener.local_addr().unwrap());
         let client = HttpClient { login: Some("token".to_owned().into()), ..HttpClient::default() };
         let serve = async {
@@ -301,7 +301,7 @@ mod tests {
 
     #[tokio::test]
     async fn reset_during_the_handshake_is_called_a_failure_of_tls() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let listener = TcpListener::bind(support::Ports::reserve().address()).await.unwrap();
         let url = format!("https://{}/keys", listener.local_addr().unwrap());
         let client = HttpClient::default();
         // A socket that is closed with unread bytes sends a reset.

@@ -207,7 +207,7 @@ mod tests {
 
     /// Sends a response, with this time between two writes.
     async fn received(response: Response, between_writes: Duration) -> Vec<u8> {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let listener = TcpListener::bind(support::Ports::reserve().address()).await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let mut stream: Stream = stream::Plain(listener.accept().await.unwrap().0);
         let mut outgoing = Outgoing::default();

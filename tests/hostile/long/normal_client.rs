@@ -8,7 +8,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use harness::{TIMEOUT, Wait, pause_blocking};
+use harness::{Ports, TIMEOUT, Wait, pause_blocking};
 
 /// Time between two requests.
 const PAUSE: Duration = Duration::from_millis(5);
@@ -59,7 +59,7 @@ impl NormalClient {
 
     /// Sends the same request to a thread that echoes it.
     pub fn of_the_machine(request: Bytes) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let listener = TcpListener::bind(Ports::reserve().address()).unwrap();
         let address = listener.local_addr().unwrap().to_string();
         std::thread::spawn(move || {
             let (mut socket, _) = listener.accept().unwrap();

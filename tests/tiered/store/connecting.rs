@@ -3,7 +3,7 @@
 use std::net::TcpListener;
 
 use harness::bucket::{ACCESS_KEY, Action, Kind, SECRET_KEY};
-use harness::{Bucket, directory, program, skip};
+use harness::{Bucket, Ports, directory, program, skip};
 
 /// The variables with the endpoint and with the file of the credentials.
 struct Variables {
@@ -28,7 +28,7 @@ fn doctor_with(
     credentials: Option<&str>,
 ) -> Result<String, String> {
     let home = directory();
-    let metadata = TcpListener::bind("127.0.0.1:0").unwrap();
+    let metadata = TcpListener::bind(Ports::reserve().address()).unwrap();
     let address = metadata.local_addr().unwrap().to_string();
     let mut command = program::command();
     command

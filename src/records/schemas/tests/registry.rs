@@ -152,7 +152,7 @@ async fn references_are_fetched_at_the_same_time() {
         registry.add(&format!("/subjects/{name}/versions/1"), "AVRO", json!("int"), &[]);
     }
 
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let listener = TcpListener::bind(support::Ports::reserve().address()).await.unwrap();
     let decoder = decoder_for(&settings(&format!("http://{}", listener.local_addr().unwrap())));
     let respond_when_all_wait = async {
         respond(listener.accept().await.unwrap().0, &registry.state).await;
