@@ -88,12 +88,16 @@ async fn consumer_is_out_of_range_if_no_record_follows_the_removed_segments() {
             fs::remove_file(segment).unwrap();
         })
         .await;
+
+    // After a clean stop, only the first use of a log finds that its files have changed.
+    eventually("a consumer at the old start is out of range", async || {
+        let response = client::fetch(&mut brokers.leader_of_t().await, "t", 0, 0).await;
+        client::code(response.error_code) == ErrorCode::OffsetOutOfRange
+    })
+    .await;
     brokers
         .until_command("cluster health", 1, &format!("t-0 from offset 0 to {} or later", RECORDS - 1))
         .await;
-
-    let response = client::fetch(&mut brokers.leader_of_t().await, "t", 0, 0).await;
-    assert_eq!(client::code(response.error_code), ErrorCode::OffsetOutOfRange);
 
     let next = brokers.put("new", Some("v")).await;
     let consumed = consume(&mut brokers.leader_of_t().await, "t", 0, 0).await;
