@@ -285,11 +285,12 @@ upgrades: build-needs etcd
 		$(CARGO) test --locked --test manual -- --nocapture upgrades:: || failed="$$failed $$commit"; \
 	done; [ -z "$$failed" ] || { echo "FAILED: upgrades from$$failed"; exit 1; }
 
-# Add a released version (COMMIT=commit) to tests/released: a data directory that it writes, and its commands and answers.
+# Add a released version (COMMIT=commit) to tests/released: a data directory that it writes, its commands and answers, and its chart's values.
 record-release: build-needs
 	@$(SETUP)/earlier.sh $(COMMIT)
 	KETCD_RECORD_RELEASE=$(COMMIT) KETCD_EARLIER=$$($(SETUP)/earlier.sh $(COMMIT) --where) \
 	$(CARGO) test --locked --test integration -- released::record::
+	git show $(COMMIT):deploy/helm/ketcd/values.yaml >tests/released/versions/$(COMMIT)/values.yaml
 
 # --- Measurements
 

@@ -70,4 +70,4 @@ pub fn peers() -> PathBuf {
 }
 
 /// The released versions that have a Helm chart.
-pub const RELEASED_CHARTS: [&str; 4] = ["ae672df", "b74b40ae", "e42de8de", "865ba22e"];
+pub const RELEASED_CHARTS: [&str; 5] = ["ae672df", "b74b40ae", "e42de8de", "865ba22e", "d40e7a56"];
