@@ -50,7 +50,8 @@
 //! - **L4** The maximal ISR contains the recorded members and those that a pending change adds. A member whose removal is pending belongs
 //!   to it until the removal has succeeded. One change at a time (KIP-497, KAFKA-12686).
 //! - **L5** A follower is added to the ISR only if it has fetched in this epoch, is not behind the HW, and not behind the start of the
-//!   epoch. If the leader takes `acks=0` or `acks=1`, the follower must also have the backlog above the HW.
+//!   epoch. If the leader takes `acks=0` or `acks=1`, the follower must also have the backlog above the HW. It must have dropped the
+//!   records that DeleteRecords has deleted in this epoch, because that request waits only for replicas that could be elected.
 //! - **L6** A follower is removed from the ISR if it has not caught up for `replica.lag.time.max.ms`. One that has all records
 //!   of an idle partition counts as caught up. A leader does not remove itself.
 //! - **L7** A produce with `acks=all` succeeds when the HW is beyond its last record and the ISR has `min.insync.replicas` members at that

@@ -180,12 +180,8 @@ impl Broker {
         };
         task::spawn_tracked(tasks, balance::run(balancer, stop.clone()));
         task::spawn_tracked(tasks, undelete::run(self.admin.clone(), stop.clone()));
+        task::spawn_tracked(tasks, replicas::full_followers::run(self.replicas.clone(), stop.clone()));
         if self.broker_config().store.url.is_some() {
-            task::spawn_tracked(
-                tasks,
-                replicas::full_followers::run(self.cx.clone(), self.peers.clone(), stop.clone()),
-            );
-
             let storage = self.tiering.storage();
             let groups = self.coordinators.group.clone();
             let share_states = self.coordinators.share.clone();

@@ -1,5 +1,5 @@
-//! DeleteRecords (key 21), v0-2. Moves the log start offset; -1 means up to the high watermark (KIP-107). Responds when all live replicas
-//! have moved theirs: otherwise the records could return with a new leader.
+//! DeleteRecords (key 21), v0-2. Moves the log start offset; -1 means up to the high watermark (KIP-107). Responds when all running
+//! replicas that could be elected have moved theirs: otherwise the records could return with a new leader.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -105,7 +105,10 @@ async fn delete(
         deleted.map_err(|_| ErrorCode::RequestTimedOut)?.map_err(PartitionError::from)?;
     }
     log.delete_records_before(before, who).await?;
-    let low_watermark = partition.deleted_everywhere(before, timeout).await.ok_or_else(|| {
+
+    let image = broker.image();
+    let unclean = image.topic(topic).is_some_and(|topic| broker.cx.election_rules(&image, topic).unclean);
+    let low_watermark = partition.deleted_everywhere(before, unclean, timeout).await.ok_or_else(|| {
         ApiError::new(ErrorCode::RequestTimedOut, "not all replicas have deleted the records yet")
     })?;
     partition.check_leader(None)?;

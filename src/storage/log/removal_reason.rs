@@ -153,7 +153,10 @@ impl fmt::Display for RemovalReason {
                 write!(f, "the leader's local log begins at {start} in epoch {epoch}")
             }
             Self::FullFollower { start } => {
-                write!(f, "the disk is full; the bucket has those before {start}, and the leader the rest")
+                write!(
+                    f,
+                    "the disk is full; the leader's local log begins at {start}, and has the records from there on"
+                )
             }
             Self::Eviction { copied_end } => write!(f, "the bucket has the records before {copied_end}"),
             Self::Compaction { keys_end } => write!(f, "each key keeps its last record before {keys_end}"),

@@ -9,6 +9,7 @@ mod coordinator;
 mod crashes;
 mod damage;
 mod deposed;
+mod full_disks;
 mod gateway;
 mod health;
 mod nodes;

@@ -10,12 +10,16 @@ use super::gateway::Gateway;
 
 const REPLACE: &str = "config set replica.replacement.delay.ms=0 replica.replacement.disk.percent=100";
 
-fn run(brokers: &Brokers, id: i32, command: &str) -> CommandOutput {
+pub(super) fn run(brokers: &Brokers, id: i32, command: &str) -> CommandOutput {
     brokers.node(id).run(&command.split(' ').collect::<Vec<_>>())
 }
 
 /// Waits until the output of `cluster health` is as wanted, and returns the result of that command.
-async fn until_health(brokers: &Brokers, what: &str, wanted: impl Fn(&str) -> bool) -> CommandOutput {
+pub(super) async fn until_health(
+    brokers: &Brokers,
+    what: &str,
+    wanted: impl Fn(&str) -> bool,
+) -> CommandOutput {
     eventually(what, async || {
         let health = run(brokers, 1, "cluster health");
         if health.stdout.starts_with("cluster") && wanted(&health.stdout) {

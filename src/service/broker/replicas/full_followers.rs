@@ -1,105 +1,192 @@
-//! Frees a disk that has filled while the store of tiered topics was away. Followers learn from their fetches what the leader has evicted, but
-//! one that cannot write is offline and does not fetch. So it asks.
+//! Frees the disk of followers that cannot write.
+//!
+//! A follower learns from its fetches which records the leader has removed by DeleteRecords, retention or tiering. A follower with a full disk is
+//! offline and does not fetch, so this task asks the leaders for it, and tells them what it has deleted.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt as _;
 use futures_util::future::join_all;
+use futures_util::stream;
 use ketcd_base::debug;
 use tokio_util::sync::CancellationToken;
 
-use crate::broker::context::BrokerContext;
-use crate::broker::peers::{AtLatestVersion, Peers};
+use super::Replicas;
+use crate::broker::peers::AtLatestVersion;
+use crate::client::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
 use crate::client::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use crate::client::messages::{BrokerId, ListOffsetsRequest, TopicName};
-use crate::metadata::image::{ClusterImage, PartitionImage, SelectedTopics};
+use crate::client::messages::{self, FetchRequest, ListOffsetsRequest, TopicName};
+use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaEntry};
 use crate::replication::{OfflineReason, Partition};
-use crate::types::Offset;
+use crate::types::{BrokerId, Offset};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const CONCURRENT_MAX: usize = 16;
 /// The timestamps with which ListOffsets asks for the start of the local log, and for the high watermark.
 const EARLIEST_LOCAL: i64 = -4;
 const LATEST: i64 = -1;
+/// An offset beyond the end of every log.
+const BEYOND_END: i64 = i64::MAX;
 
-/// Runs until `stop`.
-pub async fn run(cx: Arc<BrokerContext>, peers: Arc<Peers>, stop: CancellationToken) {
-    let mut tiered = SelectedTopics::new(ClusterImage::is_tiered);
+/// A replica of this broker that is offline because it cannot write.
+struct FullFollower {
+    partition: Arc<Partition>,
+    state: Arc<PartitionImage>,
+    /// It is in the ISR or ELR, or its topic allows unclean elections.
+    could_lead: bool,
+}
+
+/// Runs until `stop`. After a failure, the next round tries again.
+pub async fn run(replicas: Arc<Replicas>, stop: CancellationToken) {
     let rounds = async {
         loop {
             tokio::time::sleep(INTERVAL).await;
-            let image = cx.image();
-            let mut full = Vec::new();
-            for topic in tiered.of(&image).filter_map(|topic| cx.partitions.topic_by_id(topic.id)) {
-                full.extend(topic.partitions().filter(|partition| is_full(partition)).cloned());
-            }
-
-            for some in full.chunks(CONCURRENT_MAX) {
-                join_all(some.iter().map(|partition| evict(&cx, &peers, &image, partition))).await;
-            }
+            let by_leader = full_followers(&replicas, &replicas.cx.image());
+            join_all(by_leader.iter().map(|(leader, full)| follow_starts(&replicas, *leader, full))).await;
         }
     };
     stop.run_until_cancelled(rounds).await;
 }
 
-fn is_full(partition: &Partition) -> bool {
-    matches!(partition.offline_state(), Some((OfflineReason::NotWritten, _)))
-        && partition.log().size_bytes() > 0
+/// The full followers of this broker, by their leaders.
+fn full_followers(replicas: &Replicas, image: &ClusterImage) -> BTreeMap<BrokerId, Vec<FullFollower>> {
+    let me = replicas.cx.id();
+    let mut by_leader: BTreeMap<BrokerId, Vec<FullFollower>> = BTreeMap::new();
+    for partition in replicas.isr_checks.troubled.all() {
+        let is_full = matches!(partition.offline_state(), Some((OfflineReason::NotWritten, _)));
+        if !is_full || !partition.log().is_recovered() {
+            continue;
+        }
+
+        let Some(topic) = image.topic_by_id(partition.topic_id()) else { continue };
+        let Some(state) = topic.partition(partition.name().partition).cloned() else { continue };
+        let Some(leader) = state.leader.filter(|leader| leader.id != me) else { continue };
+        let could_lead =
+            has(&state.isr, me) || has(&state.elr, me) || replicas.cx.election_rules(image, topic).unclean;
+        by_leader.entry(leader.id).or_default().push(FullFollower { partition, state, could_lead });
+    }
+    by_leader
 }
 
-/// After a failure, the next round tries again.
-async fn evict(cx: &BrokerContext, peers: &Peers, image: &ClusterImage, partition: &Partition) -> Option<()> {
-    let state = image.partition(partition.topic_id(), partition.name().partition)?;
-    if state.isr.iter().any(|replica| replica.id == cx.id()) {
-        return None;
+fn has(entries: &[ReplicaEntry], id: BrokerId) -> bool {
+    entries.iter().any(|entry| entry.id == id)
+}
+
+/// Removes from the followers of one leader what that leader has removed.
+async fn follow_starts(replicas: &Replicas, leader: BrokerId, full: &[FullFollower]) {
+    let starts = list_offsets(replicas, leader, full, EARLIEST_LOCAL).await;
+    stream::iter(starts.into_iter().enumerate())
+        .for_each_concurrent(CONCURRENT_MAX, |(at, start)| async move {
+            if let Some((follower, start)) = full.get(at).zip(start) {
+                free(replicas, leader, follower, start).await;
+            }
+        })
+        .await;
+
+    report_starts(replicas, leader, full).await;
+}
+
+/// Takes the next step that frees space in a follower whose leader's local log begins at `start`.
+async fn free(replicas: &Replicas, leader: BrokerId, follower: &FullFollower, start: Offset) {
+    let FullFollower { partition, state, .. } = follower;
+    // ORDER: the replica may come back and append while the leader is asked for its high watermark.
+    let log_end = partition.log().log_end_offset();
+    let log_start = partition.log().log_start_offset();
+
+    let freed = if log_start < start.min(log_end) {
+        partition.trim_while_offline(state.leader_epoch, start).await
+    } else if Offset::ZERO < start
+        && log_start == start
+        && start < log_end
+        && gives_way(replicas, leader, follower).await
+    {
+        partition.empty_while_offline(state.leader_epoch, start, log_end).await
+    } else {
+        Ok(())
+    };
+    if let Err(error) = freed {
+        debug!(partition = %partition.name(), %error, "a full replica keeps records that its leader has removed");
+    }
+}
+
+/// Whether a follower that begins where its leader does gives up its remaining records too. They keep their whole segment on the disk, which
+/// may be the only one.
+async fn gives_way(replicas: &Replicas, leader: BrokerId, follower: &FullFollower) -> bool {
+    let FullFollower { partition, state, .. } = follower;
+    let me = replicas.cx.id();
+    let log = partition.log();
+    let is_mostly_deleted = log.is_mostly_deleted();
+    // The local log of a tiered partition is short, but another one may take hours to copy.
+    if has(&state.isr, me) || !(is_mostly_deleted || partition.tier().is_some()) {
+        return false;
     }
 
-    // ORDER: the replica may come back and append while the leader is asked.
-    let log_end = partition.log().log_end_offset();
-    let start = ask_leader(peers, partition, state, EARLIEST_LOCAL).await?;
-    let needed_end = if gives_way(cx, partition, state, start) {
-        start
-    } else {
-        ask_leader(peers, partition, state, LATEST).await.unwrap_or(log_end)
-    };
+    // With an ELR, too few replicas are in sync to take writes, or to end an open transaction.
+    let unblocks_writes = !state.elr.is_empty() && log.begins_inside_segment();
+    let has_two_other_copies = state.isr.len() >= 2 && is_mostly_deleted;
+    if !has(&state.elr, me) && (unblocks_writes || has_two_other_copies) {
+        return true;
+    }
 
-    let evicted = partition.evict_while_offline(state.leader_epoch, start..needed_end, log_end).await;
-    evicted
-        .inspect_err(
-            |error| debug!(partition = %partition.name(), %error, "a full replica keeps evicted records"),
-        )
-        .ok()
+    // No election needs records that are not committed.
+    let listed = list_offsets(replicas, leader, std::slice::from_ref(follower), LATEST).await;
+    matches!(listed.as_slice(), [Some(high_watermark)] if *high_watermark <= log.log_start_offset())
 }
 
-/// Whether the replica gives up the rest of a segment that is partly evicted. Too few replicas are in sync to end an open transaction
-/// there, and no clean election needs this one.
-fn gives_way(
-    cx: &BrokerContext,
-    partition: &Partition,
-    state: &PartitionImage,
-    leader_start: Offset,
-) -> bool {
-    let is_spare = !state.elr.is_empty() && state.elr.iter().all(|replica| replica.id != cx.id());
-    is_spare && partition.log().log_start_offset() == leader_start && partition.log().begins_inside_segment()
-}
-
-async fn ask_leader(
-    peers: &Peers,
-    partition: &Partition,
-    state: &PartitionImage,
+/// Asks `leader` for an offset of each partition. Returns them in the order of `full`, or none if the leader does not respond.
+async fn list_offsets(
+    replicas: &Replicas,
+    leader: BrokerId,
+    full: &[FullFollower],
     timestamp: i64,
-) -> Option<Offset> {
-    let name = partition.name();
-    let asked = ListOffsetsPartition::default()
-        .with_partition_index(name.partition)
-        .with_current_leader_epoch(state.leader_epoch.get())
-        .with_timestamp(timestamp);
-    let topic = ListOffsetsTopic::default()
-        .with_name(TopicName(name.topic.to_string().into()))
-        .with_partitions(vec![asked]);
-    let request = ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(vec![topic]);
+) -> Vec<Option<Offset>> {
+    let topic = |FullFollower { partition, state, .. }: &FullFollower| {
+        let asked = ListOffsetsPartition::default()
+            .with_partition_index(partition.name().partition)
+            .with_current_leader_epoch(state.leader_epoch.get())
+            .with_timestamp(timestamp);
+        ListOffsetsTopic::default()
+            .with_name(TopicName(partition.name().topic.to_string().into()))
+            .with_partitions(vec![asked])
+    };
+    let request = ListOffsetsRequest::default()
+        .with_replica_id(messages::BrokerId(-1))
+        .with_topics(full.iter().map(topic).collect());
 
-    let response = peers.ask_broker(state.leader?.id, &AtLatestVersion(request)).await.ok()?;
-    let listed = response.topics.first()?.partitions.first().filter(|listed| listed.error_code == 0)?;
-    Offset::new(listed.offset)
+    let Ok(response) = replicas.peers.ask_broker(leader, &AtLatestVersion(request)).await else {
+        return Vec::new();
+    };
+    let listed = response.topics.iter().flat_map(|topic| &topic.partitions);
+    listed.map(|listed| Offset::new(listed.offset).filter(|_| listed.error_code == 0)).collect()
+}
+
+/// Tells `leader` the log starts for which DeleteRecords waits. The fetch is out of range, so it gets no records, and the leader does not add the
+/// replica to the ISR.
+async fn report_starts(replicas: &Replicas, leader: BrokerId, full: &[FullFollower]) {
+    let topic = |FullFollower { partition, state, .. }: &FullFollower| {
+        let log = partition.log();
+        // An empty log may end before the leader's start, but has no record that could return.
+        let is_empty = log.log_start_offset() >= log.log_end_offset();
+        let asked = FetchPartition::default()
+            .with_partition(partition.name().partition)
+            .with_current_leader_epoch(state.leader_epoch.get())
+            .with_fetch_offset(BEYOND_END)
+            .with_log_start_offset(if is_empty { BEYOND_END } else { log.log_start_offset().get() });
+        FetchTopic::default().with_topic_id(partition.topic_id().uuid()).with_partitions(vec![asked])
+    };
+    let topics: Vec<_> = full.iter().filter(|follower| follower.could_lead).map(topic).collect();
+    if topics.is_empty() {
+        return;
+    }
+
+    let me = replicas.cx.replica_entry();
+    let sender = ReplicaState::default()
+        .with_replica_id(messages::BrokerId(me.id.get()))
+        .with_replica_epoch(me.epoch.get());
+    let request = FetchRequest::default().with_replica_state(sender).with_topics(topics);
+    if let Err(error) = replicas.peers.ask_broker(leader, &AtLatestVersion(request)).await {
+        debug!(%leader, ?error, "the log starts of full replicas are not reported");
+    }
 }

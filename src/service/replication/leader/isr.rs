@@ -188,6 +188,7 @@ impl Leader {
         };
         (log_end >= self.high_watermark || mutated(Mutation::L5BelowHighWatermark))
             && (log_end >= self.epoch_start || mutated(Mutation::L5BelowEpochStart))
+            && follower.log_start >= self.deleted_before
             && !self.fetches_backlog(follower)
     }
 

@@ -55,6 +55,9 @@ pub struct Leader {
     pub epoch_start: Offset,
     log_end: Offset,
     high_watermark: Offset,
+    /// DeleteRecords has deleted the records before this offset in this epoch. A follower that still has them may not join the ISR, because
+    /// the request has not waited for it.
+    deleted_before: Offset,
     /// An offset above the high watermark, and since when the log has reached it.
     uncommitted: Option<(Offset, Duration)>,
     /// The newest observed state of the record, on which decisions are based.
@@ -108,7 +111,7 @@ struct Follower {
     may_join: bool,
     /// Its log end at its last fetch in this leader epoch and with this broker epoch; `None`: unknown (rule L1).
     log_end: Option<Offset>,
-    /// Its log start at that fetch.
+    /// Its log start at its last fetch.
     log_start: Offset,
     /// The last time when it had all records of the leader. For a member of the ISR this begins with the start of the epoch or the
     /// time when it joined; `None`: never in this leader epoch and broker epoch.
@@ -148,6 +151,7 @@ impl Leader {
             epoch_start: log_end,
             log_end,
             high_watermark: high_watermark.min(log_end),
+            deleted_before: Offset::ZERO,
             uncommitted: None,
             committed: Arc::clone(committed),
             isr_size: 0,
@@ -354,10 +358,20 @@ impl Leader {
         follower.is_some_and(|follower| std::mem::replace(&mut follower.log_start, log_start) != log_start)
     }
 
-    /// The lowest log start of the registered replicas; `own` is that of the leader (`Partition.lowWatermarkIfLeader`).
-    pub fn low_watermark(&self, own: Offset) -> Offset {
-        let registered = self.followers.iter().filter(|follower| follower.registered.is_some());
-        registered.map(|follower| follower.log_start).fold(own, Offset::min)
+    /// Notes that a client has deleted the records before `before`.
+    pub fn deleted(&mut self, before: Offset) {
+        self.deleted_before = self.deleted_before.max(before);
+    }
+
+    /// The lowest log start of the registered replicas that could be elected; `own` is that of the leader. Those are the members of the maximal
+    /// ISR and of the ELR, or all replicas if the topic allows `unclean` elections.
+    pub fn low_watermark(&self, own: Offset, unclean: bool) -> Offset {
+        let could_lead = |id: BrokerId| {
+            unclean || self.eligible.contains(&id) || self.maximal_isr().any(|member| member == id)
+        };
+        let awaited =
+            self.followers.iter().filter(|follower| follower.registered.is_some() && could_lead(follower.id));
+        awaited.map(|follower| follower.log_start).fold(own, Offset::min)
     }
 
     /// The followers in the ISR that have the records from `offset` on and are not shutting down

@@ -300,16 +300,26 @@ impl Partition {
         Some(Ok(()))
     }
 
-    /// Waits until all registered replicas have deleted the records before `before`, at most for `timeout`. Returns their lowest log start;
-    /// `None` after the timeout.
-    pub async fn deleted_everywhere(&self, before: Offset, timeout: Duration) -> Option<Offset> {
+    /// Waits until all running replicas that could be elected have deleted the records before `before`, at most for `timeout`. Returns their
+    /// lowest log start; `None` after the timeout. `unclean`: the topic allows unclean elections.
+    pub async fn deleted_everywhere(
+        &self,
+        before: Offset,
+        unclean: bool,
+        timeout: Duration,
+    ) -> Option<Offset> {
         let deleted = self.wait_until(|| {
             let own = self.log.log_start_offset();
-            let low_watermark = self.with_leader(|leader| leader.low_watermark(own)).unwrap_or(own);
-            if low_watermark < before {
-                // The followers' next responses contain the new log start.
-                self.watches.offsets_changed(true);
-            }
+            let low_watermark = match &mut *self.active.lock() {
+                ActiveRole::Leader(leader) => {
+                    leader.deleted(before);
+                    leader.low_watermark(own, unclean)
+                }
+                _ => own,
+            };
+
+            // The followers' next responses contain the new log start.
+            self.watches.offsets_changed(true);
             (low_watermark >= before).then_some(low_watermark)
         });
         tokio::time::timeout(timeout, deleted).await.ok()
@@ -344,6 +354,9 @@ impl Partition {
         let start = self.log.log_start_offset();
         let end = self.log.log_end_offset();
         if position.offset < start || position.offset > end {
+            if current_leader_epoch.is_some() {
+                self.note_log_start_of(from.id, log_start);
+            }
             return Err(ReadError::OffsetOutOfRange { offset: position.offset.get(), start, end }.into());
         }
 
@@ -372,6 +385,16 @@ impl Partition {
             }
         }
         Ok(None)
+    }
+
+    /// Notes the log start of a follower whose fetch has no valid position. A follower with a full disk reports it in this way.
+    #[cold]
+    fn note_log_start_of(&self, follower: BrokerId, log_start: Offset) {
+        if let ActiveRole::Leader(leader) = &mut *self.active.lock()
+            && leader.begins_at(follower, log_start)
+        {
+            self.committed.notify_waiters();
+        }
     }
 
     /// From now on, the first append requests a check of the ISR again.

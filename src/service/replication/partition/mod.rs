@@ -4,6 +4,7 @@
 mod backup;
 mod error;
 mod following;
+mod full;
 mod leading;
 mod offline;
 mod producer_queue;

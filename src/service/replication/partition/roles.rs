@@ -202,6 +202,8 @@ impl Partition {
                     leader.observe(&applied.state, &applied.image, applied.rules, self.clock.elapsed());
                 self.advance(leader);
                 drop(active);
+                // DeleteRecords may be waiting for a follower that has just left.
+                self.committed.notify_waiters();
                 self.request_isr_check();
                 if awaits_fetch {
                     self.watches.offsets_changed(true);

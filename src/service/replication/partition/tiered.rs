@@ -1,6 +1,5 @@
 //! A partition with a remote tier: its offsets across both tiers, and the beginning of its leadership (rule R6).
 
-use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
@@ -242,50 +241,6 @@ impl Partition {
         } else {
             change(assigned.role.epoch())
         }
-    }
-
-    /// Removes what the leader of `epoch` has evicted from an offline replica that ends at `log_end`. It keeps its part of the offsets
-    /// that an election may need of it, which begin at the leader's local start.
-    pub async fn evict_while_offline(
-        &self,
-        epoch: LeaderEpoch,
-        needed: Range<Offset>,
-        log_end: Offset,
-    ) -> Result<(), Unusable> {
-        let start = needed.start;
-        let Some(tier) = self.tier() else { return Ok(()) };
-        // ORDER: the epoch, which is read first, shows that the record with the last unclean election is applied (rule F3).
-        if start == Offset::ZERO || self.role().epoch() != epoch || self.missed_election().is_some() {
-            return Ok(());
-        }
-
-        let frees_all = log_end <= start.min(self.log.high_watermark());
-        if start < needed.end.min(log_end) || frees_all {
-            let reason = RemovalReason::LeaderStart { epoch, start };
-            return self
-                .while_offline(epoch, log_end, || self.log.raise_log_start(start, reason).map(Ok))
-                .await;
-        }
-
-        // Its last records would keep their whole segment.
-        let snapshot = tier.producer_snapshot(start).await;
-        self.while_offline(epoch, log_end, || {
-            self.log.restart_at(start, RemovalReason::FullFollower { start })
-        })
-        .await?;
-        self.log.restore_producers(start, snapshot).await
-    }
-
-    /// Changes the log, if the replica is still offline in `epoch`, and still ends at `log_end`.
-    fn while_offline(
-        &self,
-        epoch: LeaderEpoch,
-        log_end: Offset,
-        change: impl FnOnce() -> MaybeFuture<Result<(), Unusable>>,
-    ) -> MaybeFuture<Result<(), Unusable>> {
-        let assigned = self.assigned.read();
-        let is_unchanged = assigned.role.epoch() == epoch && self.log.log_end_offset() == log_end;
-        if assigned.offline_state.is_some() && is_unchanged { change() } else { MaybeFuture::Ready(Ok(())) }
     }
 
     /// The next change of the record that the leader of a tiered partition needs, if any.

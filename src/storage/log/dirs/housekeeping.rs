@@ -168,6 +168,10 @@ impl HousekeepingState {
         let due = self.take_due(log_dir);
         log_dir.write_canary();
         log_dir.update_space();
+        if log_dir.is_full() {
+            self.active.iter().for_each(Log::free_space);
+            log_dir.end_delete_delays();
+        }
         if checkpoint(log_dir, self.active.iter().filter(|log| log.is_in(log_dir)), &due) {
             log_dir.delete_due_files(elapsed_ms);
         }

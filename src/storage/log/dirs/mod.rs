@@ -258,6 +258,11 @@ impl LogDirs {
         self.shared.log_dirs.iter().any(|log_dir| log_dir.check().is_err())
     }
 
+    /// Whether a configured directory could not be opened at the start, so that nothing is known about the logs in it.
+    pub fn has_unopened_directory(&self) -> bool {
+        !self.shared.broken.is_empty()
+    }
+
     /// Ids of the directories that take no records: they failed, hang or are about to, are full, or cannot be written.
     pub fn offline(&self) -> Vec<Uuid> {
         let is_offline =

@@ -176,6 +176,11 @@ impl LogDir {
         self.gate.pending_deletes.lock().push(PendingDelete { due, paths });
     }
 
+    /// Makes all scheduled files due at once. Their delay must not keep a disk full.
+    pub fn end_delete_delays(&self) {
+        self.gate.pending_deletes.lock().iter_mut().for_each(|delete| delete.due = 0);
+    }
+
     /// Removes the scheduled files that are due at `now`, on [`crate::types::Clock::elapsed_ms`].
     pub fn delete_due_files(&self, now: Millis) {
         let due: Vec<_> =

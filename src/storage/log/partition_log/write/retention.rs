@@ -112,6 +112,26 @@ impl Log {
         self.segments().is_some_and(|all| first_offset(&all) < self.log_start_offset())
     }
 
+    /// Whether the log start offset lies in the first segment, and the log has fewer records after it than that segment has before it.
+    pub fn is_mostly_deleted(&self) -> bool {
+        let Some(segments) = self.segments() else { return false };
+        let start = self.log_start_offset().get();
+        let deleted = start - first_offset(&segments).get();
+        let remaining = self.log_end_offset().get() - start;
+        remaining < deleted && !self.has_deleted_segments()
+    }
+
+    /// Deletes the segments before the log start offset without waiting for the next retention check, for a disk that is full.
+    pub(in crate::log) fn free_space(self: &Arc<Self>) {
+        let start = self.log_start_offset().get();
+        let is_deleted = |segment: &Arc<Segment>| segment.size_bytes() > 0 && segment.end_offset() <= start;
+        let has_one = self.segments().is_some_and(|all| all.first().is_some_and(is_deleted));
+        if has_one || self.has_deleted_segments() {
+            // After a failure, the next round of housekeeping tries again.
+            drop(self.submit_as(Work::Rewrite, Self::delete_segments_before_start));
+        }
+    }
+
     fn begins_in_active_segment(&self) -> bool {
         let segments = self.segments_ref();
         let active = segments.as_ref().and_then(|all| all.last());
@@ -233,6 +253,9 @@ impl Log {
         let excess = config.retention_bytes.map_or(0, |most| self.size_bytes().saturating_sub(most));
         let mut excess = if applies_retention(config) { excess } else { 0 };
 
+        // As in Kafka, the active segment otherwise stays even if all its records are deleted.
+        let is_space_scarce = config.remote_storage_enable || self.log_dir().is_full();
+
         // Lost records have no age, and other replicas may have them. They are deleted only with a later segment that has records.
         let lacks_records = |segment: &Segment| segment.has_holes() && segment.end_offset() > start;
         let mut count = 0;
@@ -248,7 +271,7 @@ impl Log {
                 break;
             }
 
-            let before_start = (!is_active || config.remote_storage_enable) && segment.end_offset() <= start;
+            let before_start = (!is_active || is_space_scarce) && segment.end_offset() <= start;
             let too_large = excess > 0 && excess >= size;
             if !before_start && !too_large && !is_hollow && !self.is_too_old(segment, config, now) {
                 break;

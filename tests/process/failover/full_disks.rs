@@ -1,0 +1,159 @@
+//! DeleteRecords while disks are full. The interval of the retention check and the delay of deleted files are longer than any wait.
+
+use std::io::Write as _;
+
+use harness::client::{self, Producer};
+use harness::disk::MemoryDisk;
+use harness::{directory, eventually};
+use ketcd::client::messages::DeleteRecordsRequest;
+use ketcd::client::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use ketcd::protocol::error::ErrorCode;
+use tempfile::TempDir;
+
+use super::brokers::Brokers;
+use super::replacement::{run, until_health};
+use crate::process::or_skip;
+
+/// The number of records before a disk fills up: 40 MB, which is more than a full disk must free to take records again.
+const RECORDS: i32 = 800;
+const RECORD_BYTES: usize = 50_000;
+const EARLIEST: i64 = -2;
+const SMALL_SEGMENTS: (&str, &str) = ("segment.bytes", "4194304");
+
+/// Three brokers with a disk each, and a topic `t` that broker 1 leads.
+struct SmallCluster {
+    brokers: Brokers,
+    disks: Vec<MemoryDisk>,
+    _links: TempDir,
+}
+
+impl SmallCluster {
+    async fn start(configs: &[(&str, &str)]) -> Option<Self> {
+        let links = directory();
+        let mut disks = Vec::new();
+        for id in 1..=3 {
+            let disk = or_skip(MemoryDisk::mount("96m"))?;
+            std::os::unix::fs::symlink(disk.path(), links.path().join(id.to_string())).unwrap();
+            disks.push(disk);
+        }
+
+        let log_dirs = format!("log.dirs={}/{{id}}/log", links.path().display());
+        let brokers = Brokers::start(&[&log_dirs, "min.insync.replicas=2"]).await?;
+        let configs = [configs, &[("file.delete.delay.ms", "600000")]].concat();
+        brokers.create_topic(1, "t", &[&[1, 2, 3]], &configs).await;
+
+        let mut producer = Producer::new(&brokers.bootstrap(1), "t", 0, RECORD_BYTES).await;
+        while producer.next_number < RECORDS {
+            producer.send(10).await;
+        }
+        Some(Self { brokers, disks, _links: links })
+    }
+
+    /// Another program takes all space of a broker's disk. Waits until the broker has noticed it.
+    async fn fill(&self, id: i32) {
+        let disk = &self.disks[usize::try_from(id).unwrap() - 1];
+        let mut filler = std::fs::File::create(disk.path().join("filler")).unwrap();
+        let block = vec![1; 1 << 20];
+        while filler.write_all(&block).is_ok() {}
+
+        let is_full =
+            async || self.brokers.node(id).metric("ketcd_problems{kind=\"log_directory_full\"}") == 1.0;
+        eventually("the disk is full", is_full).await;
+    }
+
+    async fn until_isr_has(&self, members: usize) {
+        let what = format!("the ISR has {members} members");
+        self.brokers.until("t", &what, |view| view.partitions[&0].isr.len() == members).await;
+    }
+
+    /// Fills the leader's disk last, so that it goes on leading. One of the followers is then in the ELR.
+    async fn fill_all(&self) {
+        self.fill(3).await;
+        self.until_isr_has(2).await;
+        self.fill(2).await;
+        self.until_isr_has(1).await;
+        self.fill(1).await;
+    }
+
+    fn trim(&self, before: i32) {
+        run(&self.brokers, 1, &format!("topic trim t --before {before} --yes --timeout 100s")).ok();
+    }
+
+    async fn leader(&self) -> String {
+        client::elected(&self.brokers.answering(), "t", 0).await
+    }
+
+    /// Waits until all disks have room and all replicas are in sync, and checks that the partition has its records from `start` to `end`, and takes more.
+    async fn assert_recovers(&self, start: i32, end: i32) {
+        until_health(&self.brokers, "the cluster is healthy", |health| health.contains("  healthy")).await;
+        self.until_isr_has(3).await;
+
+        let leader = self.leader().await;
+        Producer::new(&leader, "t", 0, 100).await.send(1).await;
+        let records = client::read_all(&leader, "t", 0, start.into()).await;
+        assert_eq!(records.len(), usize::try_from(end + 1 - start).unwrap());
+        assert_eq!(
+            client::list_offset(&mut client::connect(&leader).await, "t", 0, EARLIEST).await.2,
+            i64::from(start)
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn trim_beyond_the_end_of_a_full_follower_frees_its_only_segment() {
+    let Some(cluster) = SmallCluster::start(&[]).await else { return };
+    cluster.fill(3).await;
+    cluster.until_isr_has(2).await;
+    Producer::new(&cluster.leader().await, "t", 0, 100).await.send(20).await;
+
+    cluster.trim(RECORDS + 10);
+    cluster.assert_recovers(RECORDS + 10, RECORDS + 20).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn trim_frees_three_full_disks() {
+    let Some(cluster) = SmallCluster::start(&[SMALL_SEGMENTS]).await else { return };
+    cluster.fill_all().await;
+
+    cluster.trim(RECORDS - 5);
+    cluster.assert_recovers(RECORDS - 5, RECORDS).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn trim_within_the_only_segment_frees_three_full_disks() {
+    let Some(cluster) = SmallCluster::start(&[]).await else { return };
+    cluster.fill_all().await;
+
+    cluster.trim(RECORDS - 5);
+    cluster.assert_recovers(RECORDS - 5, RECORDS).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn trim_waits_for_a_full_follower_that_could_be_elected() {
+    let Some(mut cluster) = SmallCluster::start(&[SMALL_SEGMENTS]).await else { return };
+    cluster.fill_all().await;
+    cluster.brokers.freeze(2);
+    let leader = cluster.leader().await;
+    assert_eq!(delete_records(&leader, 700, 2_000).await, ErrorCode::RequestTimedOut);
+
+    cluster.brokers.thaw(2);
+    assert_eq!(delete_records(&leader, 700, 100_000).await, ErrorCode::None);
+    cluster.brokers.kill(1);
+
+    cluster.brokers.until("t", "another broker leads", |view| view.partitions[&0].leader > 1).await;
+    let start = eventually("the new leader responds", async || {
+        let mut leader = client::connect(&cluster.leader().await).await;
+        let (error, _, start, _) = client::list_offset(&mut leader, "t", 0, EARLIEST).await;
+        (error == 0).then_some(start)
+    })
+    .await;
+    assert_eq!(start, 700);
+}
+
+async fn delete_records(leader: &str, before: i64, timeout_ms: i32) -> ErrorCode {
+    let partition = DeleteRecordsPartition::default().with_offset(before);
+    let topic = DeleteRecordsTopic::default().with_name(client::named("t")).with_partitions(vec![partition]);
+    let request = DeleteRecordsRequest::default().with_topics(vec![topic]).with_timeout_ms(timeout_ms);
+    let response = client::connect(leader).await.call(&request).await.unwrap();
+    client::code(response.topics[0].partitions[0].error_code)
+}
