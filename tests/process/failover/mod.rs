@@ -13,6 +13,7 @@ mod full_disks;
 mod gateway;
 mod health;
 mod nodes;
+mod removal;
 mod replacement;
 mod resources;
 mod responses;

@@ -261,6 +261,12 @@ pub struct KeptLogs {
     pub needed: Vec<BrokerId>,
     /// Those of them that are offline or unregistered, or have a directory that is offline.
     pub missing: Vec<BrokerId>,
+    /// Those of `missing` that are not running. Earlier versions cannot undelete a topic without them, and list none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub offline: Vec<BrokerId>,
+    /// Running brokers that have not set their logs aside yet. Until they have, `needed` and `missing` may list too many.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub pending: Vec<BrokerId>,
     /// All brokers that were in sync for a partition may have lost data since.
     pub may_be_incomplete: bool,
 }

@@ -38,9 +38,19 @@ const TIERED_BYTES_MIN: u64 = 16 << 20;
 fn kept_logs_of(image: &ClusterImage, topic: &TopicValue) -> KeptLogs {
     let holders = topic.remaining.iter().copied();
     let needed: Vec<_> = holders.filter(|id| kept_logs::is_needed_for(image, topic, *id)).collect();
-    let missing = needed.iter().copied().filter(|id| !kept_logs::shows_all_logs(image, *id)).collect();
+    let missing: Vec<_> =
+        needed.iter().copied().filter(|id| !kept_logs::shows_all_logs(image, *id)).collect();
+    let offline = missing.iter().copied().filter(|id| !image.brokers.contains_key(id)).collect();
+
     let mut isrs = topic.undo.iter().flat_map(|undo| &undo.isrs);
-    KeptLogs { needed, missing, may_be_incomplete: isrs.any(|isr| kept_logs::is_lost(image, isr)) }
+    let may_be_incomplete = isrs.any(|isr| kept_logs::is_lost(image, isr));
+    KeptLogs { needed, missing, offline, pending: pending(image, topic), may_be_incomplete }
+}
+
+/// The running brokers that have not yet set their logs of a deleted topic aside.
+fn pending(image: &ClusterImage, topic: &TopicValue) -> Vec<BrokerId> {
+    let holders = topic.remaining.iter().copied();
+    holders.filter(|id| image.brokers.contains_key(id) && !has_kept(topic, *id)).collect()
 }
 
 /// Makes deletions final, until `stop`.
@@ -134,9 +144,7 @@ impl Admin {
     ) -> Result<Arc<ClusterImage>, ApiError> {
         let is_renaming = |image: &Arc<ClusterImage>| {
             let value = image.topic_values.get(&id).filter(|value| value.undo.is_some());
-            value.is_some_and(|value| {
-                value.remaining.iter().any(|one| image.brokers.contains_key(one) && !has_kept(value, *one))
-            })
+            value.is_some_and(|value| !pending(image, value).is_empty())
         };
         let mut images = self.cx.metadata.images();
         // After a timeout, the check below reports what is missing.

@@ -26,7 +26,7 @@ use crate::metadata::image::{ClusterImage, PartitionImage, SelectedTopics, Topic
 use crate::metadata::keys::Key;
 use crate::replication::Partition;
 use crate::types::mutation::{Mutation, mutated};
-use crate::types::{MaybeFuture, PartitionEpoch, TopicId, TopicPartition};
+use crate::types::{BrokerEpoch, MaybeFuture, PartitionEpoch, TopicId, TopicPartition};
 
 /// Pause before a failed etcd request is tried again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -75,11 +75,14 @@ pub struct ReplicaRemover {
     /// The deleted topics for which a report to etcd may be due.
     unreported: BTreeSet<TopicId>,
     reporting: bool,
+    /// The first epoch of this process, if a log directory could not be opened at its start.
+    unopened_since: Option<BrokerEpoch>,
 }
 
 impl ReplicaRemover {
     pub fn new(cx: Arc<BrokerContext>, strays: Arc<StrayLogs>, restore: Arc<AfterRestore>) -> Self {
         Self {
+            unopened_since: cx.log_dirs.has_unopened_directory().then(|| cx.replica_entry().epoch),
             cx,
             strays,
             restore,
@@ -132,8 +135,11 @@ impl ReplicaRemover {
                 "topics are deleted: their logs are removed, or kept for delete.undo.ms"
             );
         }
-        if image.controller != before.controller || image.brokers != before.brokers {
-            // A deletion may have waited for a controller.
+        if image.controller != before.controller
+            || image.brokers != before.brokers
+            || housekeeping::removed_brokers(image) != housekeeping::removed_brokers(before)
+        {
+            // A deletion may have waited for a controller, or for a broker that has been removed.
             self.unreported.extend(self.deleted.of(image).map(|topic| topic.id));
         }
         for (topic, names) in unopened {
@@ -277,7 +283,8 @@ impl ReplicaRemover {
         let mut endings = BTreeMap::new();
         self.unreported.retain(|id| {
             let has_logs = self.deletions.contains_key(id) || self.cx.partitions.topic_by_id(*id).is_some();
-            let ending = if has_logs { None } else { housekeeping::ending(image, *id, self.cx.id()) };
+            let ending =
+                housekeeping::ending(image, *id, self.cx.id(), self.unopened_since).filter(|_| !has_logs);
             endings.extend(ending.map(|step| (*id, step)));
             ending.is_some()
         });

@@ -72,7 +72,9 @@ pub async fn run(args: DrainArgs) -> Outcome {
     let replicas = args.replicas;
     // A stopped broker can be emptied too: the new replicas copy from the leaders.
     let may_be_stopped = replicas && (!args.dry_run || replicas_on(cluster.all_topics().await?, broker) > 0);
-    if !may_be_stopped && !cluster.brokers().await?.contains(&broker) {
+    let is_running = cluster.brokers().await?.contains(&broker);
+    // For --undo, the cluster itself refuses a broker that it does not know.
+    if !is_running && !may_be_stopped && !args.undo {
         return Err(Error::failure(format!("broker {broker} is not in the cluster"))
             .at(cluster.address())
             .help("list the brokers: ketcd cluster brokers"));
@@ -104,7 +106,14 @@ pub async fn run(args: DrainArgs) -> Outcome {
     let mut drained = drain_status(cluster.all_topics().await?, broker, replicas);
     let mut ended = Ok(());
     if args.undo {
-        check_not_drained_by_file(&mut cluster, broker).await?;
+        if is_running {
+            check_not_drained_by_file(&mut cluster, broker).await?;
+        } else {
+            message!(
+                "broker {broker} is offline. Moves that have begun continue, and the controller still replaces its other replicas after \
+                 replica.replacement.delay.ms"
+            );
+        }
         drained = Drained { draining: false, waiting: 0, ..drained };
     } else {
         let mut progress = Progress::default();

@@ -31,6 +31,7 @@ use crate::broker::peers::Peers;
 use crate::client::reports::{Message, Problem, ProblemKind};
 use crate::config::{Balancing, CORDONED_LOG_DIRS};
 use crate::controller::balance::{BrokerPolicy, Member, Move, PartitionAssignment};
+use crate::controller::housekeeping::{REMOVED, configured_brokers, is_marked_removed};
 use crate::controller::kept_logs;
 use crate::controller::plan::is_imbalanced;
 use crate::controller::substitutes::{displaced, original_replicas, target_replicas};
@@ -133,13 +134,14 @@ async fn round(balancer: &Balancer, memory: &mut BalancerState) -> (Duration, Op
     memory.supplied.retain(|id| image.knows(*id) && !is_leaving(&image, *id) && !gone.contains(id));
     rebalance_if_joined(&balancer.cx, &image, keys, &mut memory.supplied).await;
     let is_settled = balancer.cx.brokers_settled_for() >= GONE;
-    let left = marked(&image).filter(|id| is_settled && has_left(&image, *id));
+    let left = configured_brokers(&image).filter(|id| is_settled && has_left(&image, *id));
     let emptied =
         gone.iter().copied().filter(|id| !counts.contains_key(id) && !kept_logs::is_needed(&image, *id));
     // After a restore, a broker without replicas may have the only logs of the partitions that wait for it.
     if balancer.restore.restored_partitions(&image).is_empty() {
-        unregister(balancer, left.chain(emptied).collect()).await;
+        unregister(balancer, &image, left.chain(emptied).collect()).await;
     }
+    clear_removed(&balancer.cx, &image).await;
 
     counts.retain(|id, _| gone.contains(id) || is_leaving(&image, *id));
     let is_back = may_move_back(&balancer.cx, keys) && memory.moving_back.of(&image).next().is_some();
@@ -311,9 +313,15 @@ async fn finish(balancer: &Balancer, image: &ClusterImage, was_asked: bool) {
 }
 
 /// Unregisters brokers that gave away all of their replicas and are gone, so that the cluster's health does not list them.
-async fn unregister(balancer: &Balancer, left: BTreeSet<BrokerId>) {
+async fn unregister(balancer: &Balancer, image: &ClusterImage, left: BTreeSet<BrokerId>) {
     for id in left {
-        let unregistered = match balancer.admin.unregister(id, WHO).await {
+        // Only an operator knows that a broker will not return.
+        let removed = if is_leaving(image, id) {
+            balancer.admin.unregister(id, WHO).await
+        } else {
+            balancer.admin.forget_broker(id, WHO).await
+        };
+        let unregistered = match removed {
             // Clear the mark last: while it is set, this is tried again. A broker that returns with this id is an ordinary one.
             Ok(()) | Err(MetadataError::NotFound { .. }) => {
                 balancer.cx.edit_config(ConfigEntity::Broker(id), clear_marks).await
@@ -333,12 +341,15 @@ fn clear_marks(entries: &mut BTreeMap<String, String>) {
     entries.retain(|key, _| ![LEAVING, DRAINING, CORDONED_LOG_DIRS].contains(&key.as_str()));
 }
 
-/// The brokers with a configuration of their own, which may mark them as leaving.
-fn marked(image: &ClusterImage) -> impl Iterator<Item = BrokerId> {
-    image.configs.range(ConfigEntity::Broker(BrokerId(0))..).map_while(|(entity, _)| match entity {
-        ConfigEntity::Broker(id) => Some(*id),
-        _ => None,
-    })
+/// Clears [`REMOVED`] for the brokers that have returned, so that deletions wait for them again when they are replaced.
+async fn clear_removed(cx: &BrokerContext, image: &ClusterImage) {
+    let returned: Vec<_> = image.brokers.keys().copied().filter(|id| is_marked_removed(image, *id)).collect();
+    for id in returned {
+        let clear = |entries: &mut BTreeMap<String, String>| drop(entries.remove(REMOVED));
+        if let Err(cause) = cx.edit_config(ConfigEntity::Broker(id), clear).await {
+            warn!(broker = %id, %cause, "cannot clear {REMOVED} of a broker that has returned yet");
+        }
+    }
 }
 
 /// Number of reassignments that make progress. One that waits for a broker that is offline, or for a leader, does not count.
@@ -365,7 +376,7 @@ fn waits_for_others(state: &PartitionImage) -> bool {
 }
 
 /// Cancels moves from a leaving broker or a substitute to a broker that is offline or takes no records, so that the next plan chooses
-/// another target; and moves to a broker that has left before they were complete.
+/// another target; and moves to a leaving broker that is offline, or has a disk that is full or has failed.
 fn unreachable_additions(image: &ClusterImage, leaves: IsLeaving<'_>) -> Vec<Reassign> {
     image
         .partitions()
@@ -379,10 +390,11 @@ fn unreachable_additions(image: &ClusterImage, leaves: IsLeaving<'_>) -> Vec<Rea
                     live.takes_replicas() && !leaves(live.id) && !state.replicas.contains(&live.id)
                 })
             };
-            let is_offline = |id: &&BrokerId| {
-                !image.brokers.contains_key(*id) || (!takes_records(image, **id) && has_other_target())
+            let is_offline = |id: &BrokerId| {
+                !image.brokers.contains_key(id) || (!takes_records(image, *id) && has_other_target())
             };
-            state.adding.iter().filter(is_offline).any(|id| is_left || leaves(*id))
+            let is_given_up = |id: &BrokerId| leaves(*id) && !kept_logs::shows_all_logs(image, *id);
+            state.adding.iter().any(|id| is_given_up(id) || (is_left && is_offline(id)))
         })
         .map(|(topic, partition, _)| Reassign { topic: topic.name.as_str().into(), partition, target: None })
         .collect()
