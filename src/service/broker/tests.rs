@@ -1,13 +1,11 @@
-//! The guards of reads and repairs. Each test fails without its guard; the simulation has only models of both.
+//! The guards of reads. Each test fails without its guard; the simulation has only a model of reads.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt as _;
 use tokio::runtime::Runtime;
 use tokio::time::Instant;
 
@@ -16,17 +14,16 @@ use super::fetch::Fetches;
 use super::fetch::read::Reader;
 use super::fetch::session::FetchPartition;
 use super::fetch::{Content, FetchParams, Fetched, PartitionData};
-use super::replicas::damage::repair::cut_and_rejoin;
 use crate::config::{self, LoadOptions, Mode, TopicConfig};
 use crate::embedded_etcd::{EmbeddedEtcd, EmbeddedOptions};
+use crate::log::Log;
 use crate::log::testing::{Fixture, NOW, append_ok, at, batch};
-use crate::log::{Log, ReadOptions};
 use crate::metadata::image::BrokerImage;
 use crate::metadata::{ConnectionOptions, Metadata, MetadataOptions};
 use crate::protocol::error::ErrorCode;
 use crate::replication::fetch_waiter::{PartitionKey, TopicKey};
 use crate::replication::tests::world::{World, rules, topic};
-use crate::replication::{Applied, OfflineReason, Partition, Stage};
+use crate::replication::{Applied, Partition};
 use crate::types::mutation::{Mutation, guarded};
 use crate::types::{BrokerId, Clock, LeaderEpoch};
 
@@ -150,34 +147,5 @@ fn consumer_beyond_the_high_watermark_of_a_new_leader_is_not_out_of_range() {
             .consume(&partition, 2, 1)
             .map(|data| (data.high_watermark, matches!(data.content, Content::Nothing)));
         assert_eq!(read, Ok((at(0), true)));
-    });
-}
-
-#[test]
-fn damaged_records_are_not_truncated_while_the_replica_is_in_the_record() {
-    let broker = IdleBroker::start();
-    guarded(&[Mutation::S9CutInService], || {
-        let mut fixture = Fixture::in_directory(support::directory());
-        filled_log(&fixture).update_high_watermark(at(3));
-        fixture.close();
-        let segment = fixture.file("00000000000000000001.log");
-        let mut bytes = fs::read(&segment).unwrap();
-        bytes[300] ^= 1;
-        fs::write(&segment, bytes).unwrap();
-        fixture.open();
-        let partition = leader_of(fixture.log(TopicConfig::default()));
-        let log = partition.log();
-        let options = ReadOptions { max_bytes: 1_000, min_one_batch: true, end: at(3), cursor: None };
-        assert!(log.read(at(1), options).wait_blocking().is_err());
-        let from = log.start_of_repair().unwrap();
-
-        let _timers = broker.runtime.enter();
-        let repaired = cut_and_rejoin(&broker.cx, &partition, from, BrokerId(2)).now_or_never();
-        fixture.storage.settle();
-        assert_eq!(log.log_end_offset(), at(3), "the record after the damage is committed");
-        assert_eq!(
-            (repaired, partition.offline_state()),
-            (None, Some((OfflineReason::Damaged, Stage::Pending)))
-        );
     });
 }

@@ -67,8 +67,8 @@ pub struct IsrCheckQueue {
     pub idle: PartitionSet,
     /// Partitions that since the start were offline or cut off, waited long for a follower, or had a newer leader epoch than etcd.
     pub troubled: PartitionSet,
-    /// Followers that must copy their logs again (rule F9).
-    pub outdated: PartitionSet,
+    /// Replicas that need a repair: they are offline because of their records, or must copy their logs again (rule F9).
+    pub to_repair: PartitionSet,
     /// Partitions that have begun to lead without records that they had.
     pub led_with_loss: PartitionSet,
     roles: Notify,

@@ -80,9 +80,19 @@ pub fn needs(
     broker: BrokerId,
     min_insync_replicas: usize,
 ) -> bool {
-    let min_isr = min_isr_of(min_insync_replicas, state);
     has_replicas_to_spare(state, min_insync_replicas)
-        && staying(image, state).any(|id| id == broker)
+        && is_needed_for_writes(image, state, broker, min_insync_replicas)
+}
+
+/// Whether the partition takes writes with acks=all now, and would not without the replica of `broker`.
+pub fn is_needed_for_writes(
+    image: &ClusterImage,
+    state: &PartitionImage,
+    broker: BrokerId,
+    min_insync_replicas: usize,
+) -> bool {
+    let min_isr = min_isr_of(min_insync_replicas, state);
+    staying(image, state).any(|id| id == broker)
         && staying(image, state).count() >= min_isr
         && serving(image, state).filter(|id| *id != broker).count() < min_isr
 }

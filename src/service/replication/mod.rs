@@ -2,6 +2,7 @@
 //!
 //! The core modules are pure functions and state machines without I/O: [`leader`] (high watermark, ISR), [`follower`] (fetch
 //! position, truncation), [`election`] (ballots, leadership transfers), [`offline`] (replicas with damaged or offline logs),
+//! [`repair`] (the steps that repair a bad replica),
 //! [`restored`] (elections after a restore of etcd), [`reassignment`] (replicas that move), [`members`] (ISR and ELR of a record),
 //! [`record`] (its changes), [`replica_selector`] (the replica that consumers read from), [`stop_order`] (brokers that stop together),
 //! [`tiered`] (what a record says about the bucket), [`links`] (links between brokers), [`deposed`] (a broker that has lost etcd).
@@ -22,6 +23,7 @@ pub mod members;
 pub mod offline;
 pub mod partition;
 pub mod reassignment;
+pub mod repair;
 pub mod replica_selector;
 pub mod restored;
 pub mod stop_order;

@@ -1,10 +1,10 @@
 //! Errors of logs, one enum per operation. `broker/errors.rs` maps them to Kafka's error codes.
 
 use std::io;
-use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use super::segment::holes::Hole;
 use crate::protocol::records::batch::BatchError;
 use crate::types::{LeaderEpoch, Millis, Offset, ProducerEpoch, ProducerId};
 
@@ -29,17 +29,9 @@ pub enum Unusable {
         /// The offset up to which it had records.
         known: Offset,
     },
-    /// Valid batches follow a damaged one. The log is not changed and not served.
-    #[error("log is corrupt in segment {segment} at byte {position}: {reason}")]
-    Corrupt {
-        /// Base offset of the segment.
-        segment: Offset,
-        /// The position in its file.
-        position: u32,
-        /// The offsets of its first hole.
-        offsets: Box<Range<i64>>,
-        reason: Arc<str>,
-    },
+    /// Valid batches follow this hole, which is the first one. The log is not changed and not served.
+    #[error("log is corrupt in segment {} at byte {}: {}", .0.segment, .0.bytes.start, .0.reason)]
+    Corrupt(Box<Hole>),
     /// A file could not be opened, created, read or mapped although the directory works, for example because of too many files or
     /// maps.
     #[error("log file: {0}")]
@@ -55,7 +47,7 @@ pub enum Unusable {
 impl Unusable {
     /// Records are missing or damaged in the log itself: see [`Log::accept_damage`](crate::log::Log::accept_damage).
     pub const fn is_damage(&self) -> bool {
-        matches!(self, Self::EndMissing { .. } | Self::Corrupt { .. })
+        matches!(self, Self::EndMissing { .. } | Self::Corrupt(_))
     }
 }
 

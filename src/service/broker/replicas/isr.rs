@@ -126,7 +126,6 @@ impl Checks {
         if !offline_changes.is_empty() {
             task::spawn_tracked(batches, offline::send(Arc::clone(replicas), offline_changes));
         }
-        offline::repair(replicas, &partitions, batches);
         let taken = take_changes(&replicas.cx, &partitions);
         for partition in partitions.iter().filter(|partition| !partition.is_idle()) {
             again.add(partition);

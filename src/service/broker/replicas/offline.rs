@@ -4,16 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ketcd_base::{debug, info, warn};
-use tokio_util::task::TaskTracker;
+use ketcd_base::{debug, info};
 
-use super::{Replicas, damage};
+use super::Replicas;
 use crate::broker::context::BrokerContext;
-use crate::log::Unusable;
 use crate::metadata::PartitionOutcome;
 use crate::metadata::txn::partitions::PartitionChange;
-use crate::replication::{OfflineReason, Partition, Stage};
-use crate::types::{Offset, task};
+use crate::replication::Partition;
 
 /// Pause before a partition is checked again whose change was rejected or has an unknown outcome.
 pub(in crate::broker) const RETRY_AFTER: Duration = Duration::from_millis(100);
@@ -38,66 +35,6 @@ pub(super) fn take_changes(
         Some((Arc::clone(partition), change))
     };
     partitions.iter().filter(|partition| partition.offline_state().is_some()).filter_map(take).collect()
-}
-
-/// Recovers those of `partitions` whose damaged logs may be truncated now, and brings them back online.
-pub(in crate::broker) fn repair(
-    replicas: &Arc<Replicas>,
-    partitions: &[Arc<Partition>],
-    tasks: &TaskTracker,
-) {
-    for partition in partitions.iter().filter(|partition| partition.offline_state().is_some()) {
-        let Some(stage) = partition.take_repair() else { continue };
-        let replicas = Arc::clone(replicas);
-        let partition = Arc::clone(partition);
-        task::spawn_tracked(tasks, async move {
-            if !may_cut(&replicas, &partition).await {
-                tokio::time::sleep(damage::PACE).await;
-                partition.end_offline_change();
-                return replicas.isr_checks.busy.add(&partition);
-            }
-
-            // Followers of a replicated partition compare the epochs of the remaining records. A single replica skips offsets, so that none
-            // is used twice.
-            let record =
-                replicas.cx.image().partition(partition.topic_id(), partition.name().partition).cloned();
-            let is_single = record.is_some_and(|record| record.replicas.len() == 1);
-            let skip_to = if stage == Stage::LastCopy && is_single {
-                Some(replicas.largest_committed(&partition).await)
-            } else {
-                None
-            };
-            let recovered = async {
-                partition.set_damaged_records_aside().await?;
-                partition.log().accept_damage(skip_to).await
-            };
-            match recovered.await {
-                Ok(missing) => {
-                    match missing {
-                        Some(missing) if stage == Stage::LastCopy => partition.note_lost(missing),
-                        _ if matches!(partition.offline_state(), Some((OfflineReason::Gone, _))) => {}
-                        _ => info!(
-                            partition = %partition.name(),
-                            from = missing.map(|missing| missing.from.get()),
-                            to = missing.map(|missing| missing.to.get()),
-                            "the log is truncated before its damage; the rest is fetched from the leader"
-                        ),
-                    }
-                    partition.rejoin();
-                }
-                Err(error) => {
-                    warn!(partition = %partition.name(), %error, "a damaged log cannot be recovered")
-                }
-            }
-            partition.end_offline_change();
-        });
-    }
-}
-
-/// Whether the log has no intact records after its damage, or the leader has shown that it can serve them.
-async fn may_cut(replicas: &Replicas, partition: &Partition) -> bool {
-    let Some(Unusable::Corrupt { offsets, .. }) = partition.log().damage() else { return true };
-    replicas.leader_that_serves(partition, Offset::new(offsets.start).unwrap_or_default()).await.is_some()
 }
 
 /// Sends the changes. Whatever the outcome, the partitions are checked again: the image shows their stage.

@@ -119,13 +119,18 @@ impl Partition {
     /// Requests a new copy of the log (rule F9).
     pub fn note_missed_removals(&self) {
         self.has_missed_removals.store(true, Ordering::Relaxed);
-        self.isr_checks.outdated.add(self);
+        self.isr_checks.to_repair.add(self);
+    }
+
+    /// Whether the leader's last response has said that this follower may have missed a tombstone or marker.
+    pub fn has_missed_removals(&self) -> bool {
+        self.has_missed_removals.load(Ordering::Relaxed)
     }
 
     /// The offset from which on this follower must fetch its records again, if there is one.
     pub fn start_of_repair(&self) -> Option<Offset> {
         let start = self.log.log_start_offset();
-        if self.has_missed_removals.load(Ordering::Relaxed) && start < self.log.log_end_offset() {
+        if self.has_missed_removals() && start < self.log.log_end_offset() {
             return Some(start);
         }
         self.log.start_of_repair()

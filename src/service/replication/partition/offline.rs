@@ -36,12 +36,15 @@ impl Partition {
     ///
     /// The returned receiver follows the [`Stage`]. At [`Stage::Replaceable`] another replica leads: the caller repairs the log, for
     /// example by truncating it before the damage, and calls [`Partition::rejoin`]. Any stage can follow any other: a last copy
-    /// becomes replaceable as soon as another replica leads. A second call can only change the reason from offline to damaged.
+    /// becomes replaceable as soon as another replica leads. A second call can only replace a temporary reason by one that needs a repair.
     pub fn take_offline(&self, reason: OfflineReason) -> watch::Receiver<Stage> {
         let mut assigned = self.assigned.write();
         if let Some(offline_state) = &mut assigned.offline_state {
-            if reason == OfflineReason::Damaged {
+            if offline_state.reason.is_temporary() && !reason.is_temporary() {
                 offline_state.reason = reason;
+                // For a temporary reason, the replica has stayed in the ELR.
+                offline_state.stage.send_replace(Stage::Pending);
+                self.isr_checks.busy.add(self);
             }
             return offline_state.stage.subscribe();
         }
@@ -63,6 +66,12 @@ impl Partition {
     pub fn offline_state(&self) -> Option<(OfflineReason, Stage)> {
         let assigned = self.assigned.read();
         assigned.offline_state.as_ref().map(|it| (it.reason, *it.stage.borrow()))
+    }
+
+    /// Follows the [`Stage`] of a replica that is offline until it is repaired. `None` if it is online, or offline for a temporary reason.
+    pub fn stages_of_repair(&self) -> Option<watch::Receiver<Stage>> {
+        let assigned = self.assigned.read();
+        assigned.offline_state.as_ref().filter(|it| !it.reason.is_temporary()).map(|it| it.stage.subscribe())
     }
 
     /// Brings the replica back online: it takes its role from the newest image. The log must be intact to its end, or be the best copy
@@ -92,6 +101,7 @@ impl Partition {
         match offline::decide(at, me, reason, last_role, rules) {
             Decision::Write(change) => {
                 offline_state.in_flight = true;
+                offline_state.stage.send_replace(Stage::Pending);
                 Some(*change)
             }
             Decision::Reached(stage) => {
@@ -100,25 +110,12 @@ impl Partition {
                 if is_new && stage == Stage::LastCopy {
                     warn!(partition = %self.name, reason = reason.reason(), "no other replica has the committed records");
                 }
+                if !reason.is_temporary() {
+                    self.isr_checks.to_repair.add(self);
+                }
                 None
             }
         }
-    }
-
-    /// Returns the stage if a damaged log can be recovered now up to its damage: another replica has the remaining records, or no
-    /// replica has them and only the end of the log is missing. Damage in the middle of a last copy needs an operator. The repair
-    /// counts as running until [`Partition::end_offline_change`].
-    pub fn take_repair(&self) -> Option<Stage> {
-        let mut assigned = self.assigned.write();
-        let offline_state = assigned.offline_state.as_mut().filter(|it| it.applied && !it.in_flight)?;
-        let stage = *offline_state.stage.borrow();
-        let due = match (stage, self.log.damage()?) {
-            (Stage::Pending, _) => false,
-            (Stage::Replaceable, _) | (Stage::LastCopy, Unusable::EndMissing { .. }) => true,
-            (Stage::LastCopy, _) => false,
-        };
-        offline_state.in_flight = due;
-        due.then_some(stage)
     }
 
     /// Reports that recovery removed records that no other replica has. An empty range means that the log is new, and the number of
@@ -191,8 +188,7 @@ impl Partition {
         *self.lost.lock()
     }
 
-    /// Call this when the change has an outcome, also an unknown one, or the repair has ended. The image shows the outcome of a
-    /// change.
+    /// Call this when the change has an outcome, also an unknown one. The image shows the outcome.
     pub fn end_offline_change(&self) {
         if let Some(offline_state) = &mut self.assigned.write().offline_state {
             offline_state.in_flight = false;

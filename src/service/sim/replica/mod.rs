@@ -19,7 +19,8 @@ use crate::replication::follower::{self, EpochLog, OutOfRange, Truncation};
 use crate::replication::leader::{Leader, LeaderHistory, Rules, UnsettledChange};
 use crate::replication::links::LinkTable;
 use crate::replication::members;
-use crate::replication::offline::{self, Decision, OfflineReason, Stage};
+use crate::replication::offline::{self, Decision, OfflineReason};
+use crate::replication::repair::{self, Cause, Step};
 use crate::replication::replica_selector::{self, FollowerResponse, ReplicaOffsets};
 use crate::replication::restored::ComparedLog;
 use crate::types::mutation::{Mutation, mutated};
@@ -277,14 +278,21 @@ impl Replica {
     pub fn repair(&mut self, image: &ClusterImage, me: BrokerId, context: &mut Context<'_>) {
         let Some(from) = self.log.scrubbed else { return };
         let mut isr = image.partition(topic_id(), self.partition).into_iter().flat_map(|state| &state.isr);
-        if mutated(Mutation::S9CutInService) {
-            self.log.truncate(at(from));
-            self.high_watermark = self.high_watermark.min(self.log.end());
-        } else if isr.any(|entry| entry.id != me && image.brokers.contains_key(&entry.id)) {
-            self.log.damaged = self.log.scrubbed.take();
-            self.last_role = self.seen.0;
-            self.step_down(context);
+        let leader_agrees = isr.any(|entry| entry.id != me && image.brokers.contains_key(&entry.id));
+        match repair::next_step(Cause::Hole, None, leader_agrees) {
+            Step::Cut => self.cut(from),
+            Step::GoOffline => {
+                self.log.damaged = self.log.scrubbed.take();
+                self.last_role = self.seen.0;
+                self.step_down(context);
+            }
+            _ => {}
         }
+    }
+
+    fn cut(&mut self, from: usize) {
+        self.log.truncate(at(from));
+        self.high_watermark = self.high_watermark.min(self.log.end());
     }
 
     /// The change that removes this replica from the ISR, if it is out of service. A damaged log is truncated once another
@@ -306,15 +314,15 @@ impl Replica {
                 self.offline_at = u64::MAX;
                 return Some(*change);
             }
-            // Pending writes of storage threads come before the truncation.
-            Decision::Reached(Stage::Replaceable) if !self.is_offline && self.writes.is_empty() => {
-                if let Some(from) = self.log.damaged {
-                    self.log.truncate(at(from));
-                    self.high_watermark = self.high_watermark.min(self.log.end());
+            Decision::Reached(stage) => {
+                let from = self.log.damaged.filter(|_| !self.is_offline)?;
+                match repair::next_step(Cause::Hole, Some(stage), true) {
+                    // Pending writes of storage threads come before the truncation.
+                    Step::Cut if self.writes.is_empty() => self.cut(from),
+                    Step::Rejoin => self.log.damaged = None,
+                    _ => {}
                 }
             }
-            Decision::Reached(Stage::LastCopy) if !self.is_offline => self.log.damaged = None,
-            Decision::Reached(_) => {}
         }
         None
     }

@@ -92,6 +92,15 @@ impl Brokers {
         client::connect(&self.bootstrap(view.partitions[&0].leader)).await
     }
 
+    /// Waits until the preferred replica of `t-0`, which is `id`, leads again.
+    async fn until_led_by(&self, id: i32) {
+        eventually("the preferred replica leads", async || {
+            self.command("cluster elect");
+            self.view("t").await.partitions[&0].leader == id
+        })
+        .await;
+    }
+
     /// Appends a record to `t-0`, and returns its offset.
     async fn put(&self, key: &str, value: Option<&str>) -> i64 {
         eventually("a record is acknowledged", async || {

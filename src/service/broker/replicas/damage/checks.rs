@@ -9,6 +9,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared, join_all};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::broker::context::BrokerContext;
 use crate::broker::context::partitions::PartitionId;
@@ -18,6 +19,7 @@ use crate::client::reports::{HOLES, HolesQuestion, ReplicaHoles};
 use crate::log::{HoleKind, Log};
 use crate::metadata::image::ClusterImage;
 use crate::replication::{Partition, election, members};
+use crate::types::throttle::SharedThrottle;
 use crate::types::{BrokerId, Offset};
 
 /// A small log is checked within this time.
@@ -33,11 +35,13 @@ pub(in crate::broker::replicas) struct LogChecks {
     /// By the broker that has asked.
     checks: Mutex<BTreeMap<PartitionId, BTreeMap<BrokerId, Check>>>,
     questions: Semaphore,
+    /// Limits the bytes that all checks read together.
+    throttle: Arc<SharedThrottle>,
 }
 
 impl Default for LogChecks {
     fn default() -> Self {
-        Self { checks: Mutex::default(), questions: Semaphore::new(QUESTIONS_MAX) }
+        Self { checks: Mutex::default(), questions: Semaphore::new(QUESTIONS_MAX), throttle: Arc::default() }
     }
 }
 
@@ -47,15 +51,11 @@ struct Check {
     has_succeeded: Shared<BoxFuture<'static, bool>>,
     asked_at: Duration,
     is_agreed: bool,
+    /// Ends the reading when nobody asks for its result any more.
+    _reading: DropGuard,
 }
 
 impl Check {
-    fn begin(log: &Arc<Log>, offsets: Range<i64>, now: Duration) -> Self {
-        let checked = log.check_offsets(offsets.clone());
-        let has_succeeded = async move { checked.await.is_ok() }.boxed().shared();
-        Self { offsets, has_succeeded, asked_at: now, is_agreed: false }
-    }
-
     fn outcome(&self) -> Option<bool> {
         self.has_succeeded.clone().now_or_never()
     }
@@ -71,6 +71,12 @@ impl Check {
 pub(super) fn leader_of(cx: &BrokerContext, partition: &Partition) -> Option<BrokerId> {
     let image = cx.image();
     election::leader_now(&image, image.partition(partition.topic_id(), partition.name().partition)?)
+}
+
+/// The bytes per second that checks may read. A check precedes a copy of the same records, so both throttles of replication limit it.
+fn check_rate(cx: &BrokerContext, image: &ClusterImage) -> f64 {
+    let dynamic = cx.dynamic(image);
+    cx.config.send_rate(&dynamic).min(cx.config.copy_rate(&dynamic))
 }
 
 /// What is known of an open log now.
@@ -105,6 +111,8 @@ impl Replicas {
         let id = (question.topic_id, question.partition);
         let image = self.cx.image();
         let now = self.cx.clock.elapsed();
+        self.log_checks.throttle.set_rate(check_rate(&self.cx, &image));
+
         let mut all = self.log_checks.checks.lock();
         let checks = all.entry(id).or_default();
 
@@ -113,25 +121,46 @@ impl Replicas {
             check.offsets == question.offsets
                 && check.outcome().is_none_or(|has_succeeded| has_succeeded && log.is_open())
         });
-        let check = usable.unwrap_or_else(|| Check::begin(log, question.offsets.clone(), now));
+        let check = usable.unwrap_or_else(|| self.begin_check(log, question.offsets.clone()));
 
         let must_wait = image.is_in_sync(id, question.asker)
             && checks.iter().any(|(other, check)| check.is_in_repair(&image, id, *other, now));
-        let is_agreed =
-            check.outcome() == Some(true) && !must_wait && !self.is_needed_for_writes(&image, question);
+        let is_agreed = check.outcome() == Some(true)
+            && !must_wait
+            && !self.is_needed_for_writes(&image, id, question.asker);
         checks.insert(question.asker, Check { asked_at: now, is_agreed, ..check });
         is_agreed
     }
 
-    /// A copy may take hours, and consumers are served meanwhile.
-    fn is_needed_for_writes(&self, image: &ClusterImage, question: &HolesQuestion) -> bool {
-        image.at(question.topic_id, question.partition).found().is_some_and(|(topic, state)| {
-            members::needs(
-                image,
-                state,
-                question.asker,
-                self.cx.election_rules(image, topic).min_insync_replicas,
-            )
+    fn begin_check(&self, log: &Arc<Log>, offsets: Range<i64>) -> Check {
+        let throttle = Arc::clone(&self.log_checks.throttle);
+        let burst = self.cx.broker_config().quotas.replication_burst();
+        let clock = self.cx.clock.clone();
+        let abandoned = CancellationToken::new();
+        let reading = abandoned.clone().drop_guard();
+
+        let checked = log.check_offsets_paced(offsets.clone(), move |bytes| {
+            (!abandoned.is_cancelled()).then(|| throttle.add(bytes as usize, Some(burst), clock.elapsed()))
+        });
+        Check {
+            offsets,
+            has_succeeded: async move { checked.await.is_ok() }.boxed().shared(),
+            asked_at: self.cx.clock.elapsed(),
+            is_agreed: false,
+            _reading: reading,
+        }
+    }
+
+    /// Whether writes with acks=all would stop while `replica` copies its log, which may take hours.
+    pub(super) fn is_needed_for_writes(
+        &self,
+        image: &ClusterImage,
+        id: PartitionId,
+        replica: BrokerId,
+    ) -> bool {
+        image.at(id.0, id.1).found().is_some_and(|(topic, state)| {
+            let min_insync_replicas = self.cx.election_rules(image, topic).min_insync_replicas;
+            members::is_needed_for_writes(image, state, replica, min_insync_replicas)
         })
     }
 
@@ -147,11 +176,7 @@ impl Replicas {
     }
 
     /// The leader, if it is another broker and has shown that it can serve the records from the offset `from` on.
-    pub(in crate::broker::replicas) async fn leader_that_serves(
-        &self,
-        partition: &Partition,
-        from: Offset,
-    ) -> Option<BrokerId> {
+    pub(super) async fn leader_that_serves(&self, partition: &Partition, from: Offset) -> Option<BrokerId> {
         let leader = leader_of(&self.cx, partition).filter(|leader| *leader != self.cx.id())?;
         let offsets = from.get()..i64::MAX;
         for pause in [Duration::ZERO, SHORT_CHECK] {

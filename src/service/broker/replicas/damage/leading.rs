@@ -21,6 +21,10 @@ const WITHOUT_FILES: &str = "the leader, since no replica has the files,";
 
 impl Replicas {
     pub(super) async fn lead_with_holes(&self, partition: &Partition) {
+        if partition.log().retry_bad_files().await.is_err() || !self.cx.is_etcd_reachable() {
+            return;
+        }
+
         let own = known_holes(partition.log());
         let Some(last) = own.holes.last() else { return };
         let others = self.holes_of_others(partition, last).await;

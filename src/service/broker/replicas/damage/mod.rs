@@ -1,11 +1,11 @@
-//! Replicas with holes, and records that no replica has (rule S9).
+//! Replicas with damaged or missing records, and records that no replica has (rule S9).
 //!
 //! A replica with a hole keeps its files, stays in the ISR and serves its other records. If it leads, it hands over. As a follower it asks the
 //! leader to check all that it would cut, and only then cuts and fetches. What no replica has is reported until an operator gives it up.
 
 pub(super) mod checks;
 mod leading;
-pub(in crate::broker) mod repair;
+mod repair;
 pub(in crate::broker) mod reported;
 
 use std::collections::BTreeMap;
@@ -15,12 +15,13 @@ use std::time::Duration;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
+use self::repair::Repair;
 use super::Replicas;
-use crate::replication::{Partition, Role};
-use crate::types::{Offset, TopicPartition};
+use crate::replication::{Partition, PartitionSet};
+use crate::types::TopicPartition;
 
 /// Interval of the attempts.
-pub(super) const PACE: Duration = Duration::from_secs(1);
+const PACE: Duration = Duration::from_secs(1);
 
 /// Repairs and reports until `stop`.
 pub async fn run(replicas: Arc<Replicas>, stop: CancellationToken) {
@@ -28,44 +29,43 @@ pub async fn run(replicas: Arc<Replicas>, stop: CancellationToken) {
     replicas.store_reported().await;
 }
 
+/// Runs one task for each bad replica.
 async fn repair_all(replicas: &Arc<Replicas>) {
-    let mut attempts = JoinSet::new();
+    let mut tasks = JoinSet::new();
     let mut under_way: BTreeMap<TopicPartition, AbortHandle> = BTreeMap::new();
+    // A task that is under way may end without having seen the reason for which its partition was queued.
+    let deferred = PartitionSet::default();
+    let mut rounds = tokio::time::interval(PACE);
+    rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+
     loop {
-        while attempts.try_join_next().is_some() {}
-        under_way.retain(|_, attempt| !attempt.is_finished());
-        replicas.forget_old_checks();
+        let due = tokio::select! {
+            _ = rounds.tick() => {
+                while tasks.try_join_next().is_some() {}
+                under_way.retain(|_, task| !task.is_finished());
+                replicas.forget_old_checks();
+                [replicas.with_holes(), deferred.take(usize::MAX)].concat()
+            }
+            queued = replicas.isr_checks.to_repair.next(usize::MAX) => queued,
+        };
 
-        for partition in
-            replicas.with_holes().into_iter().chain(replicas.isr_checks.outdated.take(usize::MAX))
-        {
+        for partition in due {
             let name = partition.name().clone();
-            under_way.entry(name).or_insert_with(|| attempts.spawn(attempt(Arc::clone(replicas), partition)));
+            if under_way.get(&name).is_some_and(|task| !task.is_finished()) {
+                deferred.add(&partition);
+            } else {
+                under_way.insert(name, tasks.spawn(attend(Arc::clone(replicas), partition)));
+            }
         }
-        tokio::time::sleep(PACE).await;
     }
 }
 
-async fn attempt(replicas: Arc<Replicas>, partition: Arc<Partition>) {
-    // An offline state that cannot be stored in etcd would hold back the high watermark.
-    if partition.log().retry_bad_files().await.is_err() || !replicas.cx.is_etcd_reachable() {
-        return;
-    }
-
-    if matches!(partition.role(), Role::Leader { .. }) {
+async fn attend(replicas: Arc<Replicas>, partition: Arc<Partition>) {
+    if partition.check_leader(None).is_ok() {
         replicas.lead_with_holes(&partition).await;
-    } else if let Some(from) = partition.start_of_repair()
-        && let Some(leader) = replicas.leader_that_serves(&partition, from).await
-        && is_intact_before(&partition, from).await
-    {
-        repair::cut_and_rejoin(&replicas.cx, &partition, from, leader).await;
+    } else {
+        Repair::new(replicas, partition).run().await;
     }
-}
-
-/// Checks the segment that a cut at `from` would make the active one. With a hole there, the next attempt begins earlier.
-async fn is_intact_before(partition: &Partition, from: Offset) -> bool {
-    let checked = partition.log().check_offsets(from.get() - 1..from.get()).await;
-    checked.is_ok() && partition.start_of_repair() == Some(from)
 }
 
 impl Replicas {

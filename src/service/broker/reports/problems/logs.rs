@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use crate::broker::reports::Reports;
 use crate::client::reports::{Message, Problem, ProblemKind};
-use crate::log::{Hole, ProducerUsage, Stray, Unusable};
+use crate::log::{ProducerUsage, Stray, Unusable};
 use crate::replication::{OfflineReason, Stage};
 use crate::types::TopicPartition;
 use crate::types::memory::MemoryPool;
@@ -42,7 +42,7 @@ impl Reports {
             problems.extend(stray_logs(&self.strays.strays()));
         }
         problems.extend(self.recovering());
-        problems.extend(damaged_records(&self.replicas.holes()));
+        problems.extend(self.damaged_records());
         problems.extend(self.damaged_last_replicas());
         problems.extend(self.not_compacted());
 
@@ -81,6 +81,49 @@ impl Reports {
         Some(problem)
     }
 
+    fn damaged_records(&self) -> Option<Problem> {
+        let holes = self.replicas.holes();
+        let (_, first) = holes.first()?;
+        let partitions = list_ranges(&holes, |hole| describe_hole(&hole.offsets))?;
+
+        let mut repair = "if no other replica has the records, check the owner and the mode of the files, and lower local.retention.ms if the \
+                          topic is tiered. If the damage stays, `ketcd cluster accept-loss` gives these records up"
+            .to_owned();
+        if let Some(advice) = holes.iter().find_map(|(name, _)| self.advice_to_add_replica(name)) {
+            repair = format!("{advice}. Otherwise, {repair}");
+        }
+
+        let problem = Message {
+            fact: &format!("records of {partitions} are damaged: {}", first.reason),
+            consequence: "consumers of this replica stop there. It fetches the records again as soon as another replica can serve them, \
+                          and writes with acks=all can go on without it",
+            repair: &repair,
+        }
+        .of(ProblemKind::DamagedRecords, partitions_of(&holes));
+        Some(problem)
+    }
+
+    /// What lets a repair begin, if min.insync.replicas requires all replicas of the partition.
+    fn advice_to_add_replica(&self, name: &TopicPartition) -> Option<String> {
+        let image = self.cx.image();
+        let topic = image.topic(name.topic.as_str())?;
+        let state = topic.partition(name.partition)?;
+        let min_insync_replicas = self.cx.election_rules(&image, topic).min_insync_replicas;
+
+        // A replica that is being added does not count yet: it never catches up with a leader that is damaged too.
+        let replicas = state.replicas.len().saturating_sub(state.adding.len());
+        (2..=min_insync_replicas).contains(&replicas).then(|| {
+            format!(
+                "the repair of {name} waits, because writes need all of its replicas: add a replica with `ketcd topic reassign {} \
+                 --replication-factor {}`. If there is no broker for it, or the leader is damaged too, lower min.insync.replicas to {} until \
+                 the repair has ended",
+                name.topic,
+                min_insync_replicas.saturating_add(1),
+                replicas - 1
+            )
+        })
+    }
+
     fn damaged_last_replicas(&self) -> Option<Problem> {
         let mut damaged = Vec::new();
         for partition in self.troubled() {
@@ -89,7 +132,7 @@ impl Reports {
                 Some((OfflineReason::Damaged | OfflineReason::Gone, Stage::LastCopy))
             );
             let offsets = match partition.log().damage() {
-                Some(Unusable::Corrupt { offsets, .. }) if is_last_copy => *offsets,
+                Some(Unusable::Corrupt(hole)) if is_last_copy => hole.offsets,
                 Some(Unusable::EndMissing { end, known }) if is_last_copy => end.get()..known.get(),
                 _ => continue,
             };
@@ -197,20 +240,6 @@ fn stray_logs(strays: &[Stray]) -> Option<Problem> {
                  log directory, `ketcd meta restore FILE --replace` undoes that restore",
     }
     .of(ProblemKind::StrayLogs, strays.len());
-    Some(problem)
-}
-
-fn damaged_records(holes: &[(TopicPartition, Hole)]) -> Option<Problem> {
-    let (_, first) = holes.first()?;
-    let partitions = list_ranges(holes, |hole| describe_hole(&hole.offsets))?;
-
-    let problem = Message {
-        fact: &format!("records of {partitions} are damaged: {}", first.reason),
-        consequence: "consumers of this replica stop there. It fetches the records again as soon as another replica can serve them",
-        repair: "without such a replica, check the owner and the mode of the files, and lower local.retention.ms if the topic is tiered. \
-                 If the damage stays, `ketcd cluster accept-loss` gives these records up",
-    }
-    .of(ProblemKind::DamagedRecords, partitions_of(holes));
     Some(problem)
 }
 

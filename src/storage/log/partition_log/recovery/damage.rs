@@ -167,14 +167,7 @@ impl Log {
     pub(super) fn error_of(&self, hole: Hole, size: u64, later: &[i64]) -> io::Result<Unusable> {
         let is_before_records = u64::from(hole.bytes.end) < size || hole.kind == HoleKind::LeaderEpoch;
         if is_before_records || self.has_batches(later)? {
-            let Hole { segment, bytes, offsets, reason, .. } = hole;
-            let offsets = Box::new(offsets);
-            return Ok(Unusable::Corrupt {
-                segment: offset(segment),
-                position: bytes.start,
-                offsets,
-                reason: reason.into(),
-            });
+            return Ok(Unusable::Corrupt(Box::new(hole)));
         }
 
         let end = offset(hole.offsets.start).max(self.log_start_offset());

@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use crate::log::background::io_threads::Work;
 use crate::log::error::{ReadError, Unusable};
@@ -13,13 +14,41 @@ use crate::types::MaybeFuture;
 
 /// Bytes checked at a time.
 const STRIDE_BYTES: u32 = 1 << 20;
+/// A check that pauses notices within this time that the broker stops.
+const STOP_NOTICED_WITHIN: Duration = Duration::from_millis(100);
 
 impl Log {
     /// Checks the segments with these offsets on a storage thread. Then [`Log::holes`] has all of theirs.
     pub fn check_offsets(self: &Arc<Self>, offsets: Range<i64>) -> MaybeFuture<Result<(), ReadError>> {
+        self.check_offsets_paced(offsets, |_| Some(Duration::ZERO))
+    }
+
+    /// As [`Log::check_offsets`], at a limited rate. `pace` gets the bytes of each step, and returns the pause after it. If it returns
+    /// `None`, the check fails.
+    pub fn check_offsets_paced(
+        self: &Arc<Self>,
+        offsets: Range<i64>,
+        mut pace: impl FnMut(u32) -> Option<Duration> + Send + 'static,
+    ) -> MaybeFuture<Result<(), ReadError>> {
         self.when_open(Work::Scrub, move |log| {
-            log.scrub(offsets, &mut |_| !log.log_dir().stopped.load(Ordering::Acquire))
+            log.scrub(offsets, &mut |bytes| pace(bytes).is_some_and(|pause| log.sleep_unless_stopped(pause)))
         })
+    }
+
+    /// Blocks this thread for `pause`. Returns false as soon as the broker stops.
+    fn sleep_unless_stopped(&self, mut pause: Duration) -> bool {
+        while !self.log_dir().stopped.load(Ordering::Acquire) {
+            if pause.is_zero() {
+                return true;
+            }
+
+            // An idle log would be closed, and the check would fail.
+            self.touch();
+            let step = pause.min(STOP_NOTICED_WITHIN);
+            std::thread::sleep(step);
+            pause -= step;
+        }
+        false
     }
 
     /// Checks the segments with these offsets. `goes_on` gets the size of each step, and may wait. Waits for the disk.

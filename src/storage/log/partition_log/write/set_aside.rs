@@ -96,8 +96,8 @@ impl Log {
     ) -> MaybeFuture<Result<(), Unusable>> {
         self.submit_as(Work::Rewrite, move |log, state| {
             let damaged = match state {
-                WriterState::Damaged(error) => match **error {
-                    Unusable::Corrupt { segment, .. } => Some(segment),
+                WriterState::Damaged(error) => match &**error {
+                    Unusable::Corrupt(hole) => Some(offset(hole.segment)),
                     _ => None,
                 },
                 _ => log.holes().first().map(|hole| offset(hole.segment)),

@@ -136,7 +136,7 @@ fn length_that_reaches_beyond_the_last_batch_does_not_hide_intact_batches() {
 
         fixture.open();
         let error = fixture.log(config()).ready().wait_blocking().unwrap_err();
-        let is_found = matches!(error, Unusable::Corrupt { position, .. } if u64::from(position) == ends[7]);
+        let is_found = matches!(&error, Unusable::Corrupt(hole) if u64::from(hole.bytes.start) == ends[7]);
         assert!(is_found, "{synced}: {error}");
     }
 }

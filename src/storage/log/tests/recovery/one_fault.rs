@@ -118,10 +118,7 @@ fn try_segment(topic: Topic, stop: Stop, name: &str, fault: FileFault) {
             assert_eq!(missing.from.get()..missing.to.get(), named[0]);
         }
         Err(error) => {
-            assert!(
-                matches!(&error, Unusable::Corrupt { offsets, .. } if **offsets == named[0]),
-                "{error:?}"
-            );
+            assert!(matches!(&error, Unusable::Corrupt(hole) if hole.offsets == named[0]), "{error:?}");
             fixture.close();
             super::repair_holes(&volume, &holes).unwrap();
             log = open(&mut fixture, topic).0;
