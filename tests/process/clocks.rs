@@ -1,10 +1,11 @@
-//! A broker on a laptop, which is stopped for a night or sleeps (rule S15).
+//! Brokers whose clocks jump: a laptop that is stopped for a night or sleeps, and one wrong clock in a cluster (rule S15).
 
 use std::path::Path;
 
 use harness::client::{self, produce_request};
+use harness::cluster::Options;
 use harness::wall_clock::WallClock;
-use harness::{Broker, directory, eventually};
+use harness::{Broker, Cluster, directory, eventually};
 use ketcd::client::reports::LinkProbe;
 use ketcd::types::{BrokerId, Clock};
 
@@ -61,4 +62,26 @@ async fn log_append_time_follows_the_own_clock_at_once_after_a_sleep() {
 
     let response = peer.call_at(&produce_request("t", 0, 1, Some(client::batch(&["v"]))), 12).await.unwrap();
     assert!(response.responses[0].partition_responses[0].log_append_time_ms > today);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn log_append_time_ignores_a_leader_whose_clock_is_a_year_ahead() {
+    let folder = directory();
+    let Some(mut cluster) = or_skip(Cluster::start(Options::default()).await) else { return };
+    assert!(cluster.stop(3).success());
+    let Some(clock) = or_skip(WallClock::of(cluster.at(3), folder.path().join("clock"))) else { return };
+    clock.set_days_ahead(365);
+    cluster.restart(3).await;
+    let leader = &cluster.brokers[&3];
+    eventually("the leader has compared the clocks", async || {
+        leader.run(&["cluster", "health", "-o", "json"]).stdout.contains("clock_differs")
+    })
+    .await;
+
+    let configs = client::new_topic("t", -1, -1, &[("message.timestamp.type", "LogAppendTime")]).configs;
+    client::create_on(&cluster.answering(), client::assigned_topic("t", &[&[3, 1, 2]]).with_configs(configs))
+        .await;
+    let response = client::produce(&mut leader.peer().await, "t", 0, client::batch(&["v"])).await;
+
+    assert!((response.log_append_time_ms - Clock::system().now_ms()).abs() < DAY_MS, "{response:?}");
 }

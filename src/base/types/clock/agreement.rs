@@ -31,6 +31,13 @@ pub(super) struct Agreement {
     origin: Origin,
     /// A broker without a last run lets nothing expire until then, unless it reads a second clock, or none can come.
     unconfirmed_until: Option<Duration>,
+    /// The last time that two clocks have shown together, or the time of the last run. It decides between two clocks that differ.
+    last_shared: Option<Millis>,
+    /// What this broker's clock showed at the last comparison.
+    own: Millis,
+    /// Until then, the readings of the other clocks may be older than the last jump of this broker's clock.
+    readings_outdated_until: Duration,
+    is_only_broker: bool,
     /// Its own clock alone confirms a pause between two runs.
     pub trusts_own_clock: bool,
 }
@@ -67,6 +74,10 @@ impl Agreement {
             jump: None,
             origin: Origin::OwnClock,
             unconfirmed_until: Some(now.saturating_add(JUMP_COUNTS_AFTER)),
+            last_shared: None,
+            own,
+            readings_outdated_until: Duration::ZERO,
+            is_only_broker: false,
             trusts_own_clock: false,
         }
     }
@@ -80,6 +91,15 @@ impl Agreement {
         self.accepted = last.accepted;
         self.origin = Origin::LastRun { median: last.jumped_to };
         self.unconfirmed_until = None;
+        self.last_shared = Some(last.accepted);
+    }
+
+    /// Notes what this broker's own clock shows at `now`, so that [`Agreement::log_append_time`] knows when that clock has jumped.
+    pub fn observe_own(&mut self, own: Millis, now: Duration) {
+        if !are_equal(own, self.own) {
+            self.readings_outdated_until = now + SECOND_CLOCK_WITHIN;
+        }
+        self.own = own;
     }
 
     /// Applies the clocks of all brokers that are known at `now`. `is_only_broker`: the cluster has no other clock.
@@ -89,6 +109,11 @@ impl Agreement {
         self.earlier_median = median;
         self.later_median = clocks.get(clocks.len() / 2).copied().unwrap_or(median);
         self.unconfirmed_until.take_if(|until| clocks.len() > 1 || is_only_broker || now >= *until);
+
+        self.is_only_broker = is_only_broker;
+        if clocks.iter().filter(|clock| are_equal(**clock, median)).count() >= 2 {
+            self.last_shared = Some(median);
+        }
 
         let jump = self.jump_to(median, now);
         if self.settles(median, &clocks, is_only_broker) || are_equal(median, self.accepted) {
@@ -145,6 +170,30 @@ impl Agreement {
 
     pub fn latest(&self) -> Millis {
         self.accepted.max(self.later_median)
+    }
+
+    /// The timestamp for a topic with `LogAppendTime`, if this broker's clock shows `own` at `now`.
+    ///
+    /// A timestamp that is far ahead blocks the retention of its segment and of all later ones, so the agreed time counts. The exception is
+    /// a laptop that has just woken: its clock has jumped and is right, and the comparison of the clocks takes some seconds to show that.
+    pub fn log_append_time(&self, own: Millis, now: Duration) -> Millis {
+        let agreed = self.most_likely();
+        let has_just_jumped = !are_equal(own, self.own) || now < self.readings_outdated_until;
+        let longest_sleep = if self.is_only_broker { Millis::MAX } else { CONFIRMED_PAUSE_MAX_MS };
+
+        let may_have_slept = has_just_jumped && (0..=longest_sleep).contains(&own.saturating_sub(agreed));
+        if may_have_slept || are_equal(own, agreed) { own } else { agreed }
+    }
+
+    /// While one of three brokers is down, two clocks may differ without a majority. The one that has not jumped is probably right.
+    fn most_likely(&self) -> Millis {
+        let (earlier, later) = (self.earlier_median, self.later_median);
+        match self.last_shared {
+            Some(shared) if !are_equal(earlier, later) => {
+                std::cmp::min_by_key(later, earlier, |clock| clock.abs_diff(shared))
+            }
+            _ => self.latest(),
+        }
     }
 }
 
@@ -254,6 +303,44 @@ mod tests {
         let accepted =
             [14 * DAY + 60_000, 15 * DAY, 30 * DAY].map(|own| next_run(after_holiday, own).accepted);
         assert_eq!(accepted, [0, 15 * DAY, 0]);
+    }
+
+    /// A broker whose clock has agreed with two others. The first of `days` is what its own clock shows from the first minute on.
+    fn after_jump(days: &[Millis]) -> Agreement {
+        let minute = Duration::from_secs(60);
+        let mut agreement = Agreement::new(0, Duration::ZERO);
+        agreement.observe(vec![0; 3], false, Duration::ZERO);
+        agreement.observe_own(days[0] * DAY, minute);
+        agreement.observe(days.iter().map(|days| days * DAY).collect(), false, minute);
+        agreement
+    }
+
+    #[test]
+    fn log_append_time_never_follows_one_clock_that_is_a_year_off() {
+        for days in [&[365, 0, 0][..], &[-365, 0, 0], &[365, 0], &[0, 365], &[-365, 0], &[0, -365]] {
+            for second in [60, 600] {
+                let stamped = after_jump(days).log_append_time(days[0] * DAY, Duration::from_secs(second));
+                assert_eq!(stamped, 0, "{days:?} at second {second}");
+            }
+        }
+    }
+
+    #[test]
+    fn log_append_time_follows_a_clock_that_may_have_slept_until_the_others_were_read_again() {
+        let stamped = |days, second| after_jump(days).log_append_time(DAY, Duration::from_secs(second));
+
+        assert_eq!(stamped(&[0, 0, 0], 61), DAY, "before the next comparison");
+        assert_eq!(stamped(&[1, 0, 0], 61), DAY, "the readings may be from before the sleep");
+        assert_eq!(stamped(&[1, 0, 0], 90), 0);
+        assert_eq!(stamped(&[1, 1, 1], 90), DAY);
+    }
+
+    #[test]
+    fn log_append_time_of_an_only_broker_follows_its_clock_after_a_sleep_of_any_length() {
+        let mut agreement = Agreement::new(0, Duration::ZERO);
+        agreement.observe(vec![0], true, Duration::ZERO);
+
+        assert_eq!(agreement.log_append_time(30 * DAY, Duration::from_secs(1)), 30 * DAY);
     }
 
     #[test]

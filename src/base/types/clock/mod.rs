@@ -120,6 +120,22 @@ impl Clock {
         self.agreed_ms(|time| time.latest.load(Ordering::Relaxed))
     }
 
+    /// The timestamp for records of a topic with `LogAppendTime`. It is this machine's clock, unless the other brokers contradict that.
+    pub fn log_append_time_ms(&self) -> Millis {
+        let own = self.now_ms();
+        let Source::Broker(time) = &self.0 else { return own };
+
+        let elapsed_ms = self.elapsed_ms();
+        let own_boot_ms = own.saturating_sub(elapsed_ms);
+        let is_agreed = |boot_ms: &AtomicI64| are_equal(own_boot_ms, boot_ms.load(Ordering::Relaxed));
+        // Appends take no lock while the clocks agree.
+        if is_agreed(&time.earliest) && is_agreed(&time.latest) {
+            return own;
+        }
+
+        time.agreement.lock().log_append_time(own_boot_ms, self.elapsed()).saturating_add(elapsed_ms)
+    }
+
     /// The time to store for [`Clock::resume`].
     pub fn last_run(&self) -> LastRun {
         let Source::Broker(time) = &self.0 else {
@@ -148,8 +164,12 @@ impl Clock {
 
     /// Compares this machine's wall clock with its past, and with the `others`, each as its [`Clock::boot_ms`].
     pub fn compare(&self, others: impl IntoIterator<Item = Millis>, is_only_broker: bool) {
-        let clocks = others.into_iter().chain([self.own_boot_ms()]).collect();
-        self.change_agreement(|agreement| agreement.observe(clocks, is_only_broker, self.elapsed()));
+        let own = self.own_boot_ms();
+        let clocks = others.into_iter().chain([own]).collect();
+        self.change_agreement(|agreement| {
+            agreement.observe_own(own, self.elapsed());
+            agreement.observe(clocks, is_only_broker, self.elapsed());
+        });
     }
 
     /// Continues after an earlier run.

@@ -70,8 +70,8 @@ impl Log {
 
         let records = batch.bytes;
         let config = self.config_ref();
-        let now = log_dir.clock.latest_ms();
-        let time = validate::BrokerTime { agreed: now, latest: now.max(log_dir.clock.now_ms()) };
+        let time = validate::BrokerTime::read(&log_dir.clock, &config);
+        let now = time.agreed;
         let mut batch = match validate::check_if_cheap(&records, header, &config, options, time) {
             Some(Ok(batch)) => batch,
             Some(Err(error)) => return MaybeFuture::Ready(Err(error)),

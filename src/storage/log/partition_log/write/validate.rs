@@ -13,7 +13,7 @@ use crate::log::{AppendOptions, Origin};
 use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchError, BatchHeader, ProducedBatch};
 use crate::protocol::records::compression::{self, Codec, CompressionError};
 use crate::protocol::records::{self, RecordError, RecordView};
-use crate::types::Millis;
+use crate::types::{Clock, Millis};
 
 /// The bits of a batch's attributes that contain its codec.
 const ATTRIBUTE_CODEC: i16 = 0x07;
@@ -38,6 +38,18 @@ pub(in crate::log) struct BrokerTime {
     pub agreed: Millis,
     /// This machine's clock if that is later. After a sleep, its clients have that time before the next comparison of the clocks.
     pub latest: Millis,
+    /// The timestamp that the records get if the topic has `message.timestamp.type=LogAppendTime`.
+    pub log_append_time: Millis,
+}
+
+impl BrokerTime {
+    pub fn read(clock: &Clock, config: &TopicConfig) -> Self {
+        let agreed = clock.latest_ms();
+        let latest = agreed.max(clock.now_ms());
+        // Few topics need this time, and the others do not read the clock once more for it.
+        let log_append_time = if config.log_append_time { clock.log_append_time_ms() } else { agreed };
+        Self { agreed, latest, log_append_time }
+    }
 }
 
 /// A validated batch. Its header has no offsets and no leader epoch yet.
@@ -327,10 +339,10 @@ fn is_in_bounds(timestamp: Millis, config: &TopicConfig, now: BrokerTime) -> boo
 fn stamp(checked: &mut ValidatedBatch, max_timestamp: Millis, config: &TopicConfig, now: BrokerTime) {
     let header = &mut checked.header;
     let (timestamp, log_append_time) =
-        if config.log_append_time { (now.latest, true) } else { (max_timestamp, false) };
+        if config.log_append_time { (now.log_append_time, true) } else { (max_timestamp, false) };
     if header.max_timestamp != timestamp || header.has_log_append_time() != log_append_time {
         header.set_max_timestamp(timestamp, log_append_time);
-        checked.log_append_time = log_append_time.then_some(now.latest);
+        checked.log_append_time = log_append_time.then_some(now.log_append_time);
     }
 }
 
@@ -382,8 +394,9 @@ mod tests {
             message_timestamp_after_max_ms: 10,
             ..config()
         };
-        let is_allowed =
-            |timestamp| is_in_bounds(timestamp, &config, BrokerTime { agreed: 100, latest: 900 });
+        let is_allowed = |timestamp| {
+            is_in_bounds(timestamp, &config, BrokerTime { agreed: 100, latest: 900, log_append_time: 100 })
+        };
         assert_eq!([89, 90, 910, 911].map(is_allowed), [false, true, true, false]);
     }
 }
