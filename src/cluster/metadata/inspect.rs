@@ -1,6 +1,7 @@
 //! Decodes the cluster's keys for `ketcd meta get|watch`. Read-only; needs no session.
 
 use std::fmt;
+use std::time::Duration;
 
 use etcd_client::GetOptions;
 use serde::Serialize;
@@ -12,11 +13,14 @@ use super::image::ClusterImage;
 use super::image::apply::{self, Change, KeyEvent};
 use super::keys::{AuditValue, CLUSTERS, ClusterValue, Key, Keys, Record, prefix_end};
 use super::options::ConnectionOptions;
+use super::watch::error::WatchError;
 use super::watch::load::load;
-use super::watch::responses::Responses;
+use super::watch::responses::{End, Responses};
 
 /// Maximum number of clusters that are searched in one etcd.
 const CLUSTERS_MAX: usize = 1_000;
+/// The pause before a broken watch is opened again, so that a server which ends each stream at once causes no busy loop.
+const REOPEN_AFTER: Duration = Duration::from_millis(500);
 
 /// One key of the cluster, or a change of it.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -53,7 +57,10 @@ pub struct EntryStream {
     // Keeps the request's half of the stream open.
     _requests: etcd_client::WatchRequestSender,
     responses: Responses,
+    connector: Connector,
     keys: Keys,
+    /// The first revision that the stream has not delivered yet.
+    next_revision: i64,
 }
 
 impl StoredCluster {
@@ -119,25 +126,49 @@ impl StoredCluster {
 
     /// Changes from `revision` on.
     pub async fn watch(&self, revision: i64) -> Result<EntryStream, MetadataError> {
-        let (requests, stream) = self.connector.watch(&self.keys, revision).await?.response.split();
-        Ok(EntryStream { _requests: requests, responses: Responses::new(stream, 0), keys: self.keys.clone() })
+        EntryStream::open(self.connector.clone(), self.keys.clone(), revision).await
     }
 }
 
 impl EntryStream {
-    /// The next changes, always of whole revisions.
+    async fn open(connector: Connector, keys: Keys, next_revision: i64) -> Result<Self, MetadataError> {
+        // This read finds a member that responds.
+        connector.read(keys.bytes(&Key::Cluster)).await?;
+
+        let (requests, stream) = connector.watch(&keys, next_revision).await?.response.split();
+        Ok(Self { _requests: requests, responses: Responses::new(stream, 0), connector, keys, next_revision })
+    }
+
+    /// The next changes, always of whole revisions. If its member of etcd fails, the stream continues at another one.
     ///
-    /// Errors: [`MetadataError::Refused`] if the stream ended or the revision is compacted: list again and watch from there.
+    /// Errors: [`MetadataError::Refused`] if etcd has ended the watch or the revision is compacted: list again and watch from there.
+    /// [`MetadataError::Unreachable`] if no member responds.
     pub async fn next(&mut self) -> Result<Vec<Entry>, MetadataError> {
         loop {
-            let batch = self.responses.next().await.map_err(|end| MetadataError::Refused {
-                what: "watching the keys".into(),
-                why: end.to_string(),
-            })?;
-            if !batch.events.is_empty() {
-                return Ok(batch.events.into_iter().map(|event| entry(&self.keys, event)).collect());
+            let events = match self.responses.next().await {
+                Ok(batch) => batch.events,
+                Err(End::Stream(WatchError::Stream(_) | WatchError::Ended)) => {
+                    self.continue_at_next_endpoint().await?;
+                    continue;
+                }
+                Err(end) => {
+                    let what = "watching the keys".into();
+                    return Err(MetadataError::Refused { what, why: end.to_string() });
+                }
+            };
+
+            if let Some(last) = events.last() {
+                self.next_revision = last.mod_revision + 1;
+                return Ok(events.into_iter().map(|event| entry(&self.keys, event)).collect());
             }
         }
+    }
+
+    async fn continue_at_next_endpoint(&mut self) -> Result<(), MetadataError> {
+        tokio::time::sleep(REOPEN_AFTER).await;
+        self.connector.reset();
+        *self = Self::open(self.connector.clone(), self.keys.clone(), self.next_revision).await?;
+        Ok(())
     }
 }
 

@@ -272,6 +272,25 @@ impl Connector {
         Ok(self.call_any_endpoint(call).await?.response)
     }
 
+    /// As [`Connector::call`], for a request that changes nothing. Such a request is safe to repeat, so it also goes to the next endpoint
+    /// after a timeout: one silent member must not fail a read that the others can serve.
+    pub(in crate::metadata) async fn query<T, F>(
+        &self,
+        call: impl Fn(Client) -> F + Send + Sync,
+    ) -> Result<T, CallError>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, Error>> + Send + 'static,
+    {
+        for _ in 1..self.endpoints().len() {
+            match self.call(&call).await {
+                Err(CallError::Transient { changed_nothing: false, .. }) => {}
+                other => return other,
+            }
+        }
+        self.call(&call).await
+    }
+
     async fn call_any_endpoint<T, F>(
         &self,
         call: impl Fn(Client) -> F + Send + Sync,
@@ -358,7 +377,7 @@ impl Connector {
     ) -> BoxFuture<'_, Result<GetResponse, CallError>> {
         let key = key.into();
         Box::pin(async move {
-            self.call(|client: Client| {
+            self.query(|client: Client| {
                 let key = key.clone();
                 let options = options.clone();
                 let mut client = client.kv_client().max_decoding_message_size(DECODED_BYTES_MAX);

@@ -201,8 +201,8 @@ impl EtcdDatabase {
 impl Connector {
     /// The revision, size and alarms of the server's database. Some versions show a user the alarms and not the status.
     async fn database(&self, seen_revision: i64) -> Result<EtcdDatabase, CallError> {
-        let status = or_refusal(self.call(|mut client: Client| async move { client.status().await }).await)?;
-        let alarms = self.call(|mut client: Client| async move {
+        let status = or_refusal(self.query(|mut client: Client| async move { client.status().await }).await)?;
+        let alarms = self.query(|mut client: Client| async move {
             let raised = client.alarm(AlarmAction::Get, AlarmType::None, None).await?;
             Ok(raised.alarms().iter().map(|one| one.alarm()).collect::<Vec<_>>())
         });

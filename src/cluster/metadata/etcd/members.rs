@@ -92,12 +92,12 @@ fn fault(applied: u64, index: Result<u64, CallError>) -> Option<String> {
 
 impl Connector {
     async fn members(&self) -> Result<Vec<Member>, CallError> {
-        self.call(|mut client: Client| async move { Ok(client.member_list().await?.members().to_vec()) })
+        self.query(|mut client: Client| async move { Ok(client.member_list().await?.members().to_vec()) })
             .await
     }
 
     async fn applied_index(&self) -> Result<u64, CallError> {
-        self.call(|mut client: Client| async move { Ok(client.status().await?.raft_applied_index()) }).await
+        self.query(|mut client: Client| async move { Ok(client.status().await?.raft_applied_index()) }).await
     }
 }
 

@@ -86,8 +86,13 @@ async fn probe(connector: &Connector, keys: &Keys) -> Result<(), ProbeError> {
     send_large(connector, keys).await
 }
 
+/// Unlike other reads, it ends at its first timeout, so that an outage is reported without a wait for each endpoint.
 async fn send_small(connector: &Connector, keys: &Keys) -> Result<(), ProbeError> {
-    connector.read(keys.bytes(&Key::Cluster)).await.map(drop).map_err(ProbeError::Small)
+    let call = |mut client: Client| {
+        let key = keys.bytes(&Key::Cluster);
+        async move { client.get(key, None).await }
+    };
+    connector.call(call).await.map(drop).map_err(ProbeError::Small)
 }
 
 async fn send_large(connector: &Connector, keys: &Keys) -> Result<(), ProbeError> {

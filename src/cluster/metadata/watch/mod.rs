@@ -5,7 +5,7 @@
 
 pub(super) mod cell;
 mod delivery;
-mod error;
+pub(in crate::metadata) mod error;
 pub(super) mod load;
 pub(super) mod responses;
 mod restores;
