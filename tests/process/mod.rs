@@ -5,6 +5,7 @@ mod certificates;
 mod clocks;
 mod crash;
 mod data_commands;
+mod degraded;
 mod doctor;
 mod etcd_members;
 mod etcd_password;

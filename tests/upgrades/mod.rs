@@ -3,6 +3,7 @@
 
 use harness::Broker;
 
+mod offline_replicas;
 mod rolling;
 mod share;
 mod tiered;

@@ -123,9 +123,9 @@ const fn remedy_of(error: ErrorCode) -> Option<&'static str> {
         ErrorCode::TopicAlreadyExists => Some(
             "show it: ketcd topic describe NAME; or ignore this error: ketcd topic create --if-not-exists",
         ),
-        ErrorCode::InvalidReplicationFactor => Some(
-            "start the brokers that are offline (ketcd cluster health), or use a lower replication factor",
-        ),
+        ErrorCode::InvalidReplicationFactor => {
+            Some("add brokers, or use a lower replication factor; list the brokers: ketcd cluster")
+        }
         ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge => {
             Some("raise the topic's limit: ketcd topic alter NAME -c max.message.bytes=BYTES")
         }

@@ -11,12 +11,12 @@ pub(super) mod brokers;
 mod combined;
 pub(super) mod configs;
 pub(super) mod key_locks;
+mod new_partitions;
 pub(super) mod partitions;
 pub(super) mod producer_ids;
 pub(super) mod sequence;
 pub(super) mod topics;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,10 +26,10 @@ use serde::de::DeserializeOwned;
 
 use super::context::EtcdContext;
 use super::error::MetadataError;
-use super::image::{ClusterImage, ReplicaEntry};
+use super::image::ClusterImage;
 use super::keys::{Key, Keys, Record};
 use super::txn::{Guard, GuardedTxn, Operation, Stored, TxnOutcome};
-use crate::types::{BrokerId, random};
+use crate::types::random;
 
 /// How long a change waits until this broker's image contains it, unless a response of etcd may take longer.
 const VISIBLE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -68,25 +68,6 @@ type Decide<'a> = dyn FnMut(Option<Stored>, bool) -> Result<Decision, MetadataEr
 impl<T> CurrentState<T> {
     pub fn bytes(&self, key: &Key) -> Vec<u8> {
         self.keys.bytes(key)
-    }
-
-    /// Writes something that relies on the registrations of all brokers in an assignment.
-    pub fn write_with_brokers(
-        &self,
-        assignment: &[Vec<BrokerId>],
-        write: impl FnOnce(&[ReplicaEntry]) -> GuardedTxn,
-    ) -> Result<Decision, MetadataError> {
-        let ids: BTreeSet<BrokerId> = assignment.iter().flatten().copied().collect();
-        let registered = |id: BrokerId| match self.image.brokers.get(&id) {
-            Some(live) => Ok(ReplicaEntry { id, epoch: live.epoch }),
-            None => Err(MetadataError::BrokerNotLive { id }),
-        };
-        match ids.into_iter().map(registered).collect::<Result<Vec<_>, _>>() {
-            Ok(brokers) => Ok(Decision::Write(write(&brokers))),
-            // It was registered at the first attempt, and is about to register again.
-            Err(missing) if self.is_retry => Ok(Decision::Wait(missing)),
-            Err(missing) => Err(missing),
-        }
     }
 }
 

@@ -4,14 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
+use super::new_partitions::NewPartitions;
 use super::{CurrentState, Decision};
 use crate::metadata::error::MetadataError;
 use crate::metadata::features::STRAY_LOGS;
 use crate::metadata::handle::Metadata;
 use crate::metadata::image::{ClusterImage, ConfigEntity, ReplicaEntry, TopicImage};
-use crate::metadata::keys::{
-    AssignmentEpochs, ConfigValue, Key, Record, TopicNameValue, TopicValue, UndeleteInfo,
-};
+use crate::metadata::keys::{ConfigValue, Key, Record, TopicNameValue, TopicValue, UndeleteInfo};
 use crate::metadata::restore::held;
 use crate::metadata::session::Session;
 use crate::metadata::tiers;
@@ -194,29 +193,6 @@ fn note_kept(value: &mut TopicValue, by: BrokerId) {
     }
 }
 
-/// The broker epochs that a topic's value records for the partitions `from..`: those of the in-sync replicas. If the logs exist, only the first
-/// replica is in sync.
-fn epochs_in_sync(
-    from: i32,
-    assignment: &[Vec<BrokerId>],
-    brokers: &[ReplicaEntry],
-    logs_exist: bool,
-) -> Vec<AssignmentEpochs> {
-    if !logs_exist {
-        return vec![AssignmentEpochs { from, brokers: brokers.to_vec() }];
-    }
-    let first = |replicas: &Vec<BrokerId>| {
-        brokers.iter().filter(|entry| replicas.first() == Some(&entry.id)).copied().collect()
-    };
-    let mut epochs: Vec<AssignmentEpochs> = Vec::new();
-    for (from, brokers) in (from..).zip(assignment.iter().map(first)) {
-        if epochs.last().is_none_or(|last| last.brokers != brokers) {
-            epochs.push(AssignmentEpochs { from, brokers });
-        }
-    }
-    epochs
-}
-
 impl NewTopic {
     fn create(
         &self,
@@ -241,30 +217,41 @@ impl NewTopic {
         if tiers::is_enabled(&self.configs) {
             now.image.check_tiering()?;
         }
-        now.write_with_brokers(&self.assignment, |brokers| {
-            let value = Record::new(TopicValue {
-                name: self.name.clone(),
-                created_ms,
-                assignment: self.assignment.clone(),
-                epochs: epochs_in_sync(0, &self.assignment, brokers, self.adopts_logs_from.is_some()).into(),
-                leader_epoch: self.adopts_logs_from.unwrap_or_default(),
-                deleting: false,
-                remaining: Vec::new(),
-                undo: None,
-            });
-            let mut txn = builders::create_topic(&now.keys, self.id, &value, brokers, self.replaces_revision);
-            if !self.configs.is_empty() {
-                let configs = Record::new(ConfigValue { entries: self.configs.clone() });
-                let key = Key::Config(ConfigEntity::Topic(self.name.clone()));
-                txn = txn.put(now.bytes(&key), configs.encode());
-            }
-            if self.adopts_logs_from.is_some() || tiers::is_enabled(&self.configs) {
-                // The feature level must not change before this is applied.
-                txn = txn.when(Guard::ChangedBefore(now.bytes(&Key::Cluster), now.image.revision + 1));
-            }
-            txn
-        })
+
+        let logs_exist = self.adopts_logs_from.is_some();
+        let new = match NewPartitions::of(&now.image, 0, &self.assignment, logs_exist) {
+            Ok(new) => new,
+            Err(missing) => return wait_for_broker(missing, now),
+        };
+        let value = Record::new(TopicValue {
+            name: self.name.clone(),
+            created_ms,
+            assignment: self.assignment.clone(),
+            epochs: new.epochs().into(),
+            leader_epoch: self.adopts_logs_from.unwrap_or_default(),
+            deleting: false,
+            remaining: Vec::new(),
+            undo: None,
+        });
+
+        let mut txn =
+            builders::create_topic(&now.keys, self.id, &value, &new.running, self.replaces_revision);
+        if !self.configs.is_empty() {
+            let configs = Record::new(ConfigValue { entries: self.configs.clone() });
+            let key = Key::Config(ConfigEntity::Topic(self.name.clone()));
+            txn = txn.put(now.bytes(&key), configs.encode());
+        }
+        if logs_exist || tiers::is_enabled(&self.configs) {
+            // The feature level must not change before this is applied.
+            txn = txn.when(Guard::ChangedBefore(now.bytes(&Key::Cluster), now.image.revision + 1));
+        }
+        Ok(Decision::Write(new.with_running_leaders(txn, &now.keys, self.id, &value.value)))
     }
+}
+
+/// A broker that was registered at the first attempt is probably about to register again, so a later attempt waits for it.
+fn wait_for_broker<T>(missing: MetadataError, now: &CurrentState<T>) -> Result<Decision, MetadataError> {
+    if now.is_retry { Ok(Decision::Wait(missing)) } else { Err(missing) }
 }
 
 /// The topic's value, unless it is gone or being deleted.
@@ -290,16 +277,20 @@ fn extend(
         now.image.check_level(STRAY_LOGS, &format!("topic {name}"))?;
         record.value.leader_epoch = record.value.leader_epoch.max(leader_epoch);
     }
-    now.write_with_brokers(added, |brokers| {
-        let from = i32::try_from(expected).unwrap_or(i32::MAX);
-        // Earlier partitions keep their recorded broker epochs: a newer registration did not hold their records.
-        let added_epochs = epochs_in_sync(from, added, brokers, adopts_logs_from.is_some());
-        record.value.epochs = record.value.epochs.iter().cloned().chain(added_epochs).collect();
-        record.value.assignment.extend_from_slice(added);
-        let txn = GuardedTxn::new(format!("extension of topic {name}"));
-        builders::with_registrations(txn, &now.keys, brokers)
-            .put(now.bytes(&Key::TopicById(topic)), record.encode())
-    })
+
+    let from = i32::try_from(expected).unwrap_or(i32::MAX);
+    let new = match NewPartitions::of(&now.image, from, added, adopts_logs_from.is_some()) {
+        Ok(new) => new,
+        Err(missing) => return wait_for_broker(missing, now),
+    };
+    // Earlier partitions keep their recorded broker epochs: a newer registration did not hold their records.
+    record.value.epochs = record.value.epochs.iter().cloned().chain(new.epochs()).collect();
+    record.value.assignment.extend_from_slice(added);
+
+    let txn = GuardedTxn::new(format!("extension of topic {name}"));
+    let txn = builders::with_registrations(txn, &now.keys, &new.running)
+        .put(now.bytes(&Key::TopicById(topic)), record.encode());
+    Ok(Decision::Write(new.with_running_leaders(txn, &now.keys, topic, &record.value)))
 }
 
 /// `kept`: the time in which the deletion can be undone.

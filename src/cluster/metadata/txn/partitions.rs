@@ -38,6 +38,14 @@ pub enum Precondition {
     },
 }
 
+impl Precondition {
+    /// The broker epoch 0 names no registration, so none has to end. Its compare would fail for as long as the broker is offline, because
+    /// an absent key has the revision 0 too.
+    const fn always_holds(&self) -> bool {
+        matches!(self, Self::BrokerEpochEnded(entry) if entry.epoch.get() == 0)
+    }
+}
+
 /// A change of one partition's record.
 #[derive(Debug, Clone, PartialEq)]
 pub struct PartitionChange {
@@ -123,7 +131,9 @@ fn guards_of(keys: &Keys, change: &PartitionChange) -> Vec<Guard> {
         // Without a record, the assignment in the topic's value is what was read.
         guards.push(Guard::ChangedAt(keys.bytes(&Key::TopicById(change.topic)), change.topic_revision));
     }
-    guards.extend(change.preconditions.iter().map(|precondition| match precondition {
+
+    let compared = change.preconditions.iter().filter(|precondition| !precondition.always_holds());
+    guards.extend(compared.map(|precondition| match precondition {
         Precondition::BrokerEpochEnded(entry) => {
             Guard::NotCreatedAt(keys.bytes(&Key::BrokerLive(entry.id)), entry.epoch.get())
         }
@@ -226,6 +236,15 @@ mod tests {
         assert!(fails(1, 7, vec![Precondition::BrokerEpochCurrent(entry(3))]), "broker 3 is not registered");
         assert!(fails(1, 7, vec![Precondition::BrokerEpochEnded(entry(2))]));
         assert!(fails(1, 7, vec![Precondition::DataMaybeLost(entry(2))]));
+    }
+
+    #[test]
+    fn leader_that_was_offline_at_its_assignment_can_be_replaced_while_it_is_offline() {
+        let never_registered = ReplicaEntry { id: BrokerId(1), epoch: BrokerEpoch(0) };
+        let keys = Keys::under("/k");
+        let guards = |preconditions| guards_of(&keys, &change(0, 0, preconditions));
+
+        assert_eq!(guards(vec![Precondition::BrokerEpochEnded(never_registered)]), guards(vec![]));
     }
 
     #[test]

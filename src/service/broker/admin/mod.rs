@@ -1,6 +1,7 @@
 //! Changes of the cluster that clients request. Each is checked here, and then written to etcd.
 
 pub mod adoption;
+pub mod assignment;
 pub mod auto_create;
 pub mod change_partitions;
 mod cluster;

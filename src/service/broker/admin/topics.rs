@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use super::Admin;
 use super::adoption::TOPIC_ID_CONFIG;
+use super::assignment::{Hosts, check_assignment};
 use super::refusals;
 use crate::broker::errors::ApiError;
 use crate::config::validate_topic_configs;
-use crate::controller::placement::{self, Candidate};
 use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::coordinator::{share, transaction};
 use crate::metadata::image::{ClusterImage, PartitionImage, TopicImage};
@@ -212,7 +212,7 @@ impl Admin {
         check_count(partitions)?;
         let factor = spec.replication_factor.unwrap_or(i32::from(config.default_replication_factor));
         let start = usize::try_from(random::below(1 << 16)).unwrap_or(0);
-        Ok(placement::place(&candidates(image, factor), partitions, factor, start)?)
+        Hosts::of(image).place(None, partitions, factor, start)
     }
 
     /// Extends a topic to `count` partitions. `added` contains the replicas of the new ones; without it this broker places them.
@@ -332,16 +332,6 @@ pub fn is_internal(name: &str) -> bool {
     matches!(name, OFFSETS_TOPIC | transaction::STATE_TOPIC | share::STATE_TOPIC)
 }
 
-/// The brokers that may get new replicas: those that accept leaderships, or all if these are too few. Never a stopping or cordoned one.
-fn candidates(image: &ClusterImage, replicas: i32) -> Vec<Candidate> {
-    let allowed = image.brokers.values().filter(|live| !live.stopping && !live.is_cordoned());
-    let (mut chosen, unwilling): (Vec<_>, Vec<_>) = allowed.partition(|live| live.accepts_leadership());
-    if chosen.len() < usize::try_from(replicas).unwrap_or(0) {
-        chosen.extend(unwilling);
-    }
-    chosen.into_iter().map(|live| Candidate::of(live)).collect()
-}
-
 fn added_replicas(
     image: &ClusterImage,
     topic: &TopicImage,
@@ -365,31 +355,5 @@ fn added_replicas(
         return Ok(given);
     }
     let factor = i32::try_from(factor).unwrap_or(i32::MAX);
-    Ok(placement::place(&candidates(image, factor), added, factor, topic.partitions.len())?)
-}
-
-/// Checks a manual assignment: at least one partition, and the same number of distinct live brokers in each.
-fn check_assignment(image: &ClusterImage, assignment: &[Vec<BrokerId>]) -> Result<(), ApiError> {
-    let invalid = |text: String| Err(invalid_assignment(text));
-    let Some(first) = assignment.first() else { return invalid("it has no partitions".to_owned()) };
-    for (index, replicas) in assignment.iter().enumerate() {
-        if replicas.is_empty() {
-            return invalid(format!("partition {index} has no replicas"));
-        }
-        refusals::check_replicas(replicas, |id| image.knows(id))?;
-        if replicas.len() != first.len() {
-            let has = words::count(replicas.len(), "replica");
-            return invalid(format!("partition {index} has {has}, others {}", first.len()));
-        }
-        if let Some(unknown) = replicas.iter().find(|id| !image.brokers.contains_key(*id)) {
-            return invalid(format!("partition {index} names broker {unknown}, which is not alive"));
-        }
-        let is_cordoned = |id: &&BrokerId| image.brokers.get(*id).is_some_and(|live| live.is_cordoned());
-        if let Some(cordoned) = replicas.iter().find(is_cordoned) {
-            return invalid(format!(
-                "partition {index} names broker {cordoned}, whose log directories are cordoned"
-            ));
-        }
-    }
-    Ok(())
+    Hosts::of(image).place(Some(topic), added, factor, topic.partitions.len())
 }

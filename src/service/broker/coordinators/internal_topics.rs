@@ -1,7 +1,8 @@
 //! The internal topics of the coordinators. They are created at their first use, and get more replicas when the cluster grows.
 //!
 //! Apache Kafka does not create its internal topics before there are enough brokers. ketcd creates them on one broker, and the
-//! controller starts ordinary reassignments when other brokers join.
+//! controller starts ordinary reassignments when other brokers join. If at least two brokers run, offline brokers get replicas too, so
+//! that a topic which is created during a rolling upgrade survives the restart of the next broker.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,6 +14,8 @@ use ketcd_base::{error, info, warn};
 use tokio_util::sync::CancellationToken;
 
 use super::Coordinators;
+use crate::broker::admin::assignment::Hosts;
+use crate::broker::admin::leaving::is_leaving;
 use crate::broker::admin::reassignments::Reassign;
 use crate::broker::admin::topics::TopicSpec;
 use crate::controller::placement::{Candidate, Round};
@@ -94,7 +97,7 @@ impl Coordinators {
             warn!(%cause, "{} cannot be created", topic.title);
             return Err(cause.into());
         }
-        let replicas = replicas_possible(&image, topic.replication_factor);
+        let replicas = initial_replicas(&image, topic.replication_factor);
         let spec = TopicSpec {
             name: topic.name.to_owned(),
             partitions: Some(topic.partitions),
@@ -123,6 +126,19 @@ impl Coordinators {
 fn replicas_possible(image: &ClusterImage, factor: i16) -> usize {
     let live = image.brokers.values().filter(|broker| broker.takes_replicas()).count();
     live.clamp(1, usize::try_from(factor).unwrap_or(1).max(1))
+}
+
+/// The replication factor of a new internal topic. It counts the brokers that are away for now, unless the others are too few to take
+/// writes with [`min_isr`] of three replicas.
+fn initial_replicas(image: &ClusterImage, factor: i16) -> usize {
+    let hosts = Hosts::of(image);
+    let staying = || hosts.running().filter(|id| !is_leaving(image, *id));
+    let writable = staying().filter_map(|id| image.brokers.get(&id)).filter(|live| live.takes_records());
+    if writable.count() < 2 {
+        return replicas_possible(image, factor);
+    }
+
+    staying().chain(hosts.offline()).count().min(usize::try_from(factor).unwrap_or(1).max(1))
 }
 
 /// `min.insync.replicas` of an internal topic with this number of replicas: 2 for three or more. `None`: the brokers' default applies.
@@ -182,7 +198,8 @@ fn missing(image: &ClusterImage, topic: &TopicImage, replicas: usize) -> Vec<Rea
     if candidates.len() < replicas {
         return Vec::new();
     }
-    let round = Round::new(&candidates);
+    let mut round =
+        Round::new(&candidates).beside(topic.partitions.iter().map(|state| state.replicas.as_slice()));
     (0..)
         .zip(topic.partitions.iter().enumerate())
         .filter(|(_, (_, state))| state.replicas.len() < replicas && !reassignment::in_progress(state))
@@ -199,6 +216,7 @@ fn missing(image: &ClusterImage, topic: &TopicImage, replicas: usize) -> Vec<Rea
 mod tests {
     use super::*;
     use crate::metadata::image::{BrokerImage, PartitionImage};
+    use crate::metadata::keys::BrokerMetaValue;
     use crate::types::{BrokerEpoch, BrokerId, TopicId, TopicName};
 
     fn ids(ids: &[i32]) -> Vec<BrokerId> {
@@ -269,6 +287,16 @@ mod tests {
         {
             let possible = replicas_possible(&image(brokers, draining), factor);
             assert_eq!(possible, expected, "{brokers} brokers, {draining} draining, factor {factor}");
+        }
+    }
+
+    #[test]
+    fn new_internal_topic_counts_offline_and_draining_brokers_if_two_brokers_run() {
+        for (running, draining, expected) in [(3, 1, 3), (2, 0, 3), (1, 0, 1)] {
+            let mut image = image(running, draining);
+            image.broker_meta.extend((0..3).map(|id| (BrokerId(id), Arc::<BrokerMetaValue>::default())));
+
+            assert_eq!(initial_replicas(&image, 3), expected, "{running} running, {draining} draining");
         }
     }
 

@@ -1,8 +1,10 @@
 //! `ketcd topic create`: CreateTopics.
 
 use crate::cli::prelude::*;
+use crate::client::admin::replicas::{MIN_IN_SYNC, min_isr_warning};
 use crate::client::admin::topics::{self, new_topic};
 use crate::client::messages::create_topics_request::CreatableTopic;
+use crate::client::messages::create_topics_response::CreatableTopicResult;
 use crate::types::ids::encode_uuid;
 
 /// Options of `ketcd topic create`.
@@ -89,7 +91,46 @@ pub async fn create(
         Format::Plain => Table::new(&["NAME"]).rows(&created, |topic| json!([topic.name])).render(format),
         _ => created.iter().map(|topic| sentence(topic, dry_run)).collect(),
     })?;
+
+    let accepted = response.topics.iter().filter(|topic| topic.error_code == ErrorCode::None.code());
+    warn_of_few_replicas(cluster, accepted).await;
     ended
+}
+
+/// Warns of each new topic that cannot take writes with `acks=all` yet, or that would stop taking them without one more broker.
+async fn warn_of_few_replicas(cluster: &mut Cluster, topics: impl Iterator<Item = &CreatableTopicResult>) {
+    // The topics exist, so the command succeeds also if it cannot find out whether to warn.
+    let Ok(running) = cluster.brokers().await else { return };
+
+    for topic in topics {
+        let setting = topic.configs.iter().flatten().find(|config| config.name.as_str() == MIN_IN_SYNC);
+        let min_in_sync = setting.and_then(|setting| setting.value.as_ref()?.parse().ok());
+        let replicas = usize::try_from(topic.replication_factor).ok();
+        let Some((replicas, min_in_sync)) = replicas.zip(min_in_sync) else { continue };
+
+        if let Some(warning) = few_replicas_warning(replicas, running.len(), min_in_sync) {
+            message!("warning: topic {}: {warning}", topic.name.as_str());
+        }
+    }
+}
+
+/// The warning for a topic with this many `replicas`, in a cluster in which `brokers` brokers run.
+fn few_replicas_warning(replicas: usize, brokers: usize, min_in_sync: usize) -> Option<String> {
+    let running = brokers.min(replicas);
+    let needed = min_in_sync.min(replicas);
+    let state = format!(
+        "the running brokers hold {running} of its {replicas} replicas, and {MIN_IN_SYNC} is {min_in_sync}"
+    );
+
+    if running < needed {
+        Some(format!("{state}, so writes with acks=all fail until the offline brokers are back"))
+    } else if running == needed && running < replicas {
+        Some(format!(
+            "{state}, so writes with acks=all fail if another broker stops before the offline ones are back"
+        ))
+    } else {
+        min_isr_warning(replicas, min_in_sync)
+    }
 }
 
 fn sentence(topic: &Created, dry_run: bool) -> String {
@@ -102,4 +143,20 @@ fn sentence(topic: &Created, dry_run: bool) -> String {
     let shape = partitions.map(|n| format!("  {}", count(n, "partition"))).unwrap_or_default();
     let replicas = topic.replication_factor.map(|n| format!("  replication factor {n}")).unwrap_or_default();
     format!("{verb} {}{shape}{replicas}", topic.name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn warning_says_whether_writes_fail_now_or_without_one_more_broker() {
+        let warning =
+            |replicas, brokers, min| few_replicas_warning(replicas, brokers, min).unwrap_or_default();
+
+        assert!(warning(3, 1, 2).contains("fail until the offline brokers are back"));
+        assert!(warning(3, 2, 2).contains("fail if another broker stops"));
+        assert!(warning(2, 3, 2).contains("give it 3 replicas"));
+        assert_eq!([warning(3, 3, 2), warning(3, 2, 1), warning(1, 1, 1)], ["", "", ""]);
+    }
 }

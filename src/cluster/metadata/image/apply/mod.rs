@@ -522,7 +522,11 @@ fn decode_config(
 }
 
 /// The state of a partition that has no record.
-fn as_assigned(value: &TopicValue, partition: i32, replicas: &[BrokerId]) -> PartitionImage {
+pub(in crate::metadata) fn as_assigned(
+    value: &TopicValue,
+    partition: i32,
+    replicas: &[BrokerId],
+) -> PartitionImage {
     let entry = |broker: &BrokerId| ReplicaEntry { id: *broker, epoch: value.epoch_of(*broker, partition) };
     let assigned = PartitionImage::assigned(replicas.iter().map(entry).collect());
     // An adopted or undeleted topic begins with the logs that could be found.

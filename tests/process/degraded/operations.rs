@@ -1,0 +1,188 @@
+//! One table of administrative operations, which runs under each of three faults.
+//!
+//! An operation must succeed and show its effect. If the fault stands in its way, it may fail with advice instead. The test then follows
+//! that advice, after which the effect must show too.
+
+use std::io::Write as _;
+use std::path::Path;
+
+use harness::cluster::Options;
+use harness::disk::MemoryDisk;
+use harness::program::{self, CommandOutput};
+use harness::{Cluster, client, directory, eventually};
+
+use crate::process::or_skip;
+
+/// In the commands, `$ETCD` stands for the options that name all members of etcd, and `$FOLDER` for a folder of the test.
+struct Operation {
+    command: &'static str,
+    /// A command that shows the effect, and a text that it prints.
+    effect: (&'static str, &'static str),
+    /// The words of each refusal that is acceptable, and how to follow its advice.
+    advice: &'static [(&'static str, Remedy)],
+}
+
+#[derive(Clone, Copy)]
+enum Remedy {
+    /// Start a fourth broker, and repeat the operation.
+    AddBroker,
+}
+
+const fn works(command: &'static str, shown_by: &'static str, shows: &'static str) -> Operation {
+    Operation { command, effect: (shown_by, shows), advice: &[] }
+}
+
+/// An operation that changes nothing: its own output is its effect.
+const fn prints(command: &'static str, shows: &'static str) -> Operation {
+    works(command, command, shows)
+}
+
+/// Later operations build on earlier ones. The topics `orders`, `shrunk` and `doomed` have three replicas, and `single` has one.
+const OPERATIONS: &[Operation] = &[
+    works("topic create fresh -p 3 -r 3", "topic describe fresh", "3 partitions  replication factor 3"),
+    works("topic produce fresh", "topic consume fresh --from start -e", "record"),
+    works("topic alter fresh -p 5", "topic describe fresh", "5 partitions  replication factor 3"),
+    works("topic alter orders -c retention.ms=1234567", "topic describe orders", "1234567"),
+    prints("topic list --size", "orders"),
+    works("topic consume orders --group readers --from start -e", "group list", "readers"),
+    works("group seek readers --topic orders --to-offset 1 --yes", "group lag readers -o json", "\"lag\": 2"),
+    works("group delete readers --yes", "group list -o json", "[]"),
+    works("topic trim orders --before 2 --yes", "topic consume orders --from start -c 1", "third"),
+    works("topic reassign shrunk -r 2 --wait 1m", "topic describe shrunk", "replication factor 2"),
+    works("topic delete doomed --yes", "topic list --deleted", "doomed"),
+    works("topic undelete doomed", "topic consume doomed --from start -e", "third"),
+    works("config set log.retention.ms=7654321", "config describe", "7654321"),
+    works("config set --broker 3 log.cleaner.threads=2", "meta get config $ETCD", "log.cleaner.threads"),
+    works("user add alice --password-file $FOLDER/password", "user list", "alice"),
+    works("quota set --user alice producer_byte_rate=4096", "quota list", "alice"),
+    works("apply -f $FOLDER/topics.yaml --yes", "topic describe applied", "replication factor 3"),
+    prints("export", "applied"),
+    prints("txn list -o json", "[]"),
+    works("cluster elect", "topic consume orders --from start -e", "third"),
+    works("cluster drain 3", "meta get config $ETCD", "ketcd.draining"),
+    works("cluster drain 3 --undo", "topic consume orders --from start -e", "third"),
+    works("meta backup $FOLDER/backups $ETCD", "meta get topics/name $ETCD", "orders"),
+    prints("why orders-0 $ETCD", "orders-0"),
+    Operation {
+        command: "cluster drain 3 --replicas --wait 2m",
+        effect: ("topic describe orders", "0 under-replicated"),
+        advice: &[("start another broker first", Remedy::AddBroker)],
+    },
+];
+
+const TOPICS_FILE: &str = "\
+kind: KafkaTopic
+metadata: {name: applied}
+spec: {partitions: 2, replicas: 3}
+---
+kind: KafkaTopic
+metadata: {name: single}
+spec: {replicas: 3}
+";
+
+/// Starts a cluster with the topics of [`OPERATIONS`]. Broker 3 has its logs in `third_disk`, if that is given.
+async fn start(etcds: usize, third_disk: Option<&Path>) -> Option<Cluster> {
+    let settings = vec!["delete.undo.ms=1h".to_owned(), "group.initial.rebalance.delay.ms=0".to_owned()];
+    let options = Options { brokers: 2, etcds, settings, ..Options::default() };
+    let mut cluster = or_skip(Cluster::start(options).await)?;
+    if let Some(disk) = third_disk {
+        std::os::unix::fs::symlink(disk, cluster.data_of(3)).unwrap();
+    }
+    cluster.add(3).await;
+
+    client::create_on(&cluster.answering(), client::assigned_topic("single", &[&[1]])).await;
+    for topic in ["orders", "shrunk", "doomed"] {
+        client::create_on(&cluster.answering(), client::assigned_topic(topic, &[&[3, 1, 2]])).await;
+        cluster.brokers[&1].run_with(&["topic", "produce", topic], "first\nsecond\nthird\n").ok();
+    }
+    Some(cluster)
+}
+
+fn run(cluster: &Cluster, folder: &Path, command: &str) -> CommandOutput {
+    let mut line = command.replace("$FOLDER", &folder.to_string_lossy());
+    if line.contains("$ETCD") {
+        line = line
+            .replace("$ETCD", &format!("--etcd {} --cluster ketcd --timeout 2s", cluster.etcd.endpoint()));
+    } else {
+        // An operator's list of brokers may begin with the one that is in trouble.
+        let brokers = [3, 1, 2].map(|id| cluster.brokers[&id].bootstrap());
+        line.push_str(&format!(" -b {} --timeout 60s", brokers.join(",")));
+    }
+    program::run_with(&line.split(' ').collect::<Vec<_>>(), "record\n")
+}
+
+/// Runs an operation, and follows the advice if it is refused. The error describes a failure without acceptable advice.
+async fn carry_out(cluster: &mut Cluster, folder: &Path, operation: &Operation) -> Result<(), String> {
+    let mut output = run(cluster, folder, operation.command);
+    let advice = operation.advice.iter().find(|(words, _)| output.code != 0 && output.stderr.contains(words));
+    if let Some((_, Remedy::AddBroker)) = advice {
+        cluster.add(4).await;
+        output = run(cluster, folder, operation.command);
+    }
+
+    if output.code != 0 {
+        return Err(format!(
+            "ketcd {} exits with {}:\n{}{}",
+            operation.command, output.code, output.stdout, output.stderr
+        ));
+    }
+    Ok(())
+}
+
+async fn all_operations_work(mut cluster: Cluster) {
+    let folder = directory();
+    std::fs::write(folder.path().join("password"), "secret").unwrap();
+    std::fs::write(folder.path().join("topics.yaml"), TOPICS_FILE).unwrap();
+
+    let mut failures = Vec::new();
+    for operation in OPERATIONS {
+        if let Err(failure) = carry_out(&mut cluster, folder.path(), operation).await {
+            eprintln!("{failure}");
+            failures.push(failure);
+            continue;
+        }
+
+        let (shown_by, shows) = operation.effect;
+        eventually(&format!("the effect of ketcd {} shows", operation.command), async || {
+            let output = run(&cluster, folder.path(), shown_by);
+            if output.stdout.contains(shows) { Ok(()) } else { Err(output.stdout + &output.stderr) }
+        })
+        .await;
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn operations_work_while_a_broker_is_stopped() {
+    let Some(mut cluster) = start(1, None).await else { return };
+
+    assert!(cluster.stop(3).success());
+
+    all_operations_work(cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn operations_work_while_a_disk_is_full() {
+    let Some(disk) = or_skip(MemoryDisk::mount("96m")) else { return };
+    let logs = disk.path().join("logs");
+    std::fs::create_dir(&logs).unwrap();
+    let Some(cluster) = start(1, Some(&logs)).await else { return };
+
+    let mut filler = std::fs::File::create(disk.path().join("filler")).unwrap();
+    while filler.write_all(&[0; 1 << 16]).is_ok() {}
+    eventually("health reports the full disk", async || {
+        cluster.brokers[&1].run(&["cluster", "health", "-o", "json"]).stdout.contains("log_directory_full")
+    })
+    .await;
+
+    all_operations_work(cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn operations_work_while_the_first_member_of_etcd_is_silent() {
+    let Some(mut cluster) = start(3, None).await else { return };
+
+    cluster.etcd.member(0).freeze();
+
+    all_operations_work(cluster).await;
+}
