@@ -166,6 +166,25 @@ fn move_to_a_broker_that_has_left_is_cancelled() {
 }
 
 #[test]
+fn move_to_a_leaving_broker_is_cancelled_if_one_of_its_disks_is_full() {
+    let moving = PartitionImage {
+        replicas: ids(&[3, 1, 2]),
+        adding: ids(&[3]),
+        removing: ids(&[2]),
+        ..PartitionImage::assigned(Vec::new())
+    };
+    for (full_disks, cancelled) in [(0, 0), (1, 1), (2, 1)] {
+        let mut image = image(&[1, 2, 3], &[], &[3], &[]);
+        put(&mut image, moving.clone());
+        let target = Arc::make_mut(&mut image.brokers[&BrokerId(3)]);
+        target.directories = vec![Uuid::from_u128(1), Uuid::from_u128(2)];
+        target.offline_directories = target.directories[..full_disks].to_vec();
+
+        assert_eq!(unreachable_additions(&image).len(), cancelled, "{full_disks} full disks");
+    }
+}
+
+#[test]
 fn long_outlook_lists_as_many_moves_as_fit_in_a_string() {
     let image = image(&[1, 2], &[], &[], &[1]);
     let one = Move {

@@ -220,3 +220,32 @@ fn followers_have_time_to_fetch_first_append_after_a_rest() {
     fetch(&world, &mut leader, 2, 11, appended_at + LAG_MAX / 4);
     assert_eq!(isr_of(&world.wants(&leader, appended_at + LAG_MAX / 2).unwrap()), [1, 2]);
 }
+
+#[test]
+fn deletion_of_records_waits_only_for_followers_that_could_be_elected() {
+    let (_, mut leader) = two_of_three();
+    assert_eq!(leader.low_watermark(at(7), false), at(0), "broker 2 is in the ISR");
+    leader.begins_at(id(2), at(7));
+    assert_eq!(leader.low_watermark(at(7), false), at(7));
+    assert_eq!(leader.low_watermark(at(7), true), at(0), "broker 3 could win an unclean election");
+
+    let world = World::with(&[1, 2, 3], |state| {
+        state.elr = vec![state.isr[1]];
+        state.isr.truncate(1);
+    });
+    let mut leader = world.leader(1, 2, 10, 10);
+    assert_eq!(leader.low_watermark(at(7), false), at(0), "broker 2 is in the ELR");
+    leader.begins_at(id(2), at(7));
+    assert_eq!(leader.low_watermark(at(7), false), at(7));
+}
+
+#[test]
+fn follower_joins_isr_only_without_the_records_that_a_client_has_deleted() {
+    let (world, mut leader) = two_of_three();
+    leader.deleted(at(7));
+    fetch(&world, &mut leader, 3, 10, NOW);
+    assert_eq!(world.wants(&leader, NOW), None);
+
+    leader.begins_at(id(3), at(7));
+    assert_eq!(isr_of(&world.wants(&leader, NOW).unwrap()), [1, 2, 3]);
+}
