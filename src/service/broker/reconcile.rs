@@ -296,7 +296,8 @@ impl Reconciler {
                     Ok(log) => {
                         let clock = self.cx.clock.clone();
                         let isr_checks = Arc::clone(&self.broker.replicas.isr_checks);
-                        let partition = Partition::new(name, source.id, log, clock, isr_checks);
+                        let losses = &self.broker.replicas.losses;
+                        let partition = Partition::new(name, source.id, log, clock, isr_checks, Arc::clone(losses));
                         // Whether the replica was assigned here before this process started.
                         let was_here = !state.adding.contains(&me.id) && is_older;
                         let is_given_up = image.is_restored_from_bucket() && image.is_from_backup(source, state);
@@ -305,7 +306,7 @@ impl Reconciler {
                             self.missing_logs += 1;
                         } else {
                             self.cx.log_dirs.create_directory_of(partition.log());
-                            if was_here && self.may_have_lost_only_copy(image, source, state) {
+                            if losses.may_be_short(partition.id()) && !image.is_from_backup(source, state) {
                                 self.broker.replicas.compare_with_committed(&partition);
                             }
                         }
@@ -335,21 +336,6 @@ impl Reconciler {
         self.apply(image, source, &topic, me);
         self.cx.recovering_logs.add(&topic);
         Some(topic)
-    }
-
-    /// Whether the only replica may be shorter than it was, as on a volume that was restored from a snapshot. A kill loses nothing, and clients
-    /// may commit any offset.
-    fn may_have_lost_only_copy(
-        &self,
-        image: &ClusterImage,
-        topic: &TopicImage,
-        state: &PartitionImage,
-    ) -> bool {
-        let has_reported_loss = image.intact.get(&self.me.id).is_some_and(|since| *since >= self.began);
-        state.replicas.len() == 1
-            && (has_reported_loss || self.cx.log_dirs.data_may_be_lost())
-            && !is_internal(topic.name.as_str())
-            && !image.is_from_backup(topic, state)
     }
 
     /// Gives the held partitions of `topic` their roles.

@@ -112,7 +112,14 @@ fn filled_log(fixture: &Fixture) -> Arc<Log> {
 /// Broker 1 leads this log in epoch 1, and broker 2 is in sync.
 fn leader_of(log: Arc<Log>) -> Arc<Partition> {
     let world = World::with(&[1, 2], |state| state.leader_epoch = LeaderEpoch(1));
-    let partition = Partition::new(log.partition().clone(), topic(), log, Clock::manual(NOW), Arc::default());
+    let partition = Partition::new(
+        log.partition().clone(),
+        topic(),
+        log,
+        Clock::manual(NOW),
+        Arc::default(),
+        Arc::default(),
+    );
     let state = Arc::clone(world.state());
     let me = world.me(1);
     partition.apply(&Applied { state, image: Arc::new(world.image), me, rules: rules(1) });

@@ -110,14 +110,12 @@ impl Node {
             bound.listen()?;
             unused.disarm();
             log_dirs.set_cluster_id(&metadata.image().cluster_id)?;
+            let cx = BrokerContext::new(Arc::clone(&config), metadata.clone(), Arc::clone(&log_dirs), clock);
+            let broker = Broker::new(cx, Arc::clone(&security.to_brokers));
+            // ORDER: with the run markers of this registration, the next start would no longer know that data may be lost.
+            broker.replicas.load_losses().await;
             log_dirs.registered()?;
-            log_dirs.when_failed({
-                let metadata = metadata.clone();
-                move || metadata.note_data_lost()
-            });
-            let to_brokers = Arc::clone(&security.to_brokers);
-            let broker =
-                Broker::new(BrokerContext::new(Arc::clone(&config), metadata, log_dirs, clock), to_brokers);
+            log_dirs.when_failed(move || metadata.note_data_lost());
             let tasks = TaskTracker::new();
             let stop = CancellationToken::new();
             task::spawn_tracked(&tasks, reconcile::run(Arc::clone(&broker), stop.clone()));

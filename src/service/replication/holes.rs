@@ -7,6 +7,7 @@ use std::cmp::Reverse;
 use std::ops::Range;
 
 use crate::client::reports::ReplicaHoles;
+use crate::log::{Hole, HoleKind};
 use crate::types::BrokerId;
 
 /// The reports of the other assigned replicas; `None` for one that cannot tell now.
@@ -23,6 +24,17 @@ pub fn better_leaders(own: &ReplicaHoles, others: &Others) -> Vec<BrokerId> {
 
     let own = rank(own);
     ranked.into_iter().take_while(|(other, _)| *other < own).map(|(_, id)| id).collect()
+}
+
+/// The first offset from `log_start` on for which a log with these `holes` has a file.
+pub fn end_of_missing_files(log_start: i64, holes: &[Hole]) -> i64 {
+    let mut end = log_start;
+    for hole in holes {
+        if hole.kind == HoleKind::MissingFile && hole.offsets.start == end {
+            end = hole.offsets.end;
+        }
+    }
+    end
 }
 
 /// The first offset for which any replica has a file, if all have told.

@@ -18,8 +18,7 @@ pub struct PartitionSet {
 
 impl PartitionSet {
     pub fn add(&self, partition: &Partition) {
-        let id = (partition.topic_id(), partition.name().partition);
-        self.partitions.lock().insert(id, partition.downgrade());
+        self.partitions.lock().insert(partition.id(), partition.downgrade());
         self.added.notify_one();
     }
 
@@ -69,8 +68,6 @@ pub struct IsrCheckQueue {
     pub troubled: PartitionSet,
     /// Replicas that need a repair: they are offline because of their records, or must copy their logs again (rule F9).
     pub to_repair: PartitionSet,
-    /// Partitions that have begun to lead without records that they had.
-    pub led_with_loss: PartitionSet,
     roles: Notify,
 }
 

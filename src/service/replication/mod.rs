@@ -35,4 +35,6 @@ pub mod traffic;
 pub use crate::metadata::txn::partition_ref as record;
 pub use isr_checks::{IsrCheckQueue, PartitionSet};
 pub use offline::{OfflineReason, Stage};
-pub use partition::{Acks, Appended, Applied, Partition, PartitionError, Role, Source};
+pub use partition::{
+    Acks, Appended, Applied, Losses, LossesSnapshot, Partition, PartitionError, Role, Source,
+};

@@ -10,6 +10,7 @@ use ketcd_base::warn;
 
 use super::Replicas;
 use super::offline::RETRY_AFTER;
+use crate::broker::admin::topics::is_internal;
 use crate::broker::context::BrokerContext;
 use crate::broker::peers::BrokerRequest;
 use crate::client::{BrokerConn, ClientError};
@@ -50,6 +51,24 @@ impl Committed {
 }
 
 impl Replicas {
+    /// Notes the only replicas of this broker if its disks may have lost data, as volumes that were restored from a snapshot have. After a
+    /// mere kill, logs are not compared with committed offsets: it loses nothing, and clients may commit any offset.
+    pub(super) fn note_logs_that_may_be_short(&self, image: &ClusterImage) {
+        let me = self.cx.replica_entry();
+        let has_reported_loss = image.intact.get(&me.id).is_some_and(|since| *since >= me.epoch);
+        if !has_reported_loss && !self.cx.log_dirs.data_may_be_lost() {
+            return;
+        }
+
+        for (topic, index, state) in image.partitions() {
+            let was_only_replica =
+                state.replicas.as_slice() == [me.id] && topic.mod_revision < me.epoch.get();
+            if was_only_replica && !is_internal(topic.name.as_str()) && !image.is_from_backup(topic, state) {
+                self.losses.note_may_be_short((topic.id, index));
+            }
+        }
+    }
+
     /// Makes an only replica that may have lost data skip to the largest committed offset before it leads (rule S9).
     pub(in crate::broker) fn compare_with_committed(self: &Arc<Self>, partition: &Arc<Partition>) {
         // The partition owns the future.

@@ -24,7 +24,7 @@ use super::peers::Peers;
 use super::replica_fetcher::Fetchers;
 use super::share::ShareGroups;
 use crate::config::Dynamic;
-use crate::replication::IsrCheckQueue;
+use crate::replication::{IsrCheckQueue, Losses};
 
 /// Keeps the replicas of this broker in sync, and their states in etcd current.
 pub struct Replicas {
@@ -35,6 +35,7 @@ pub struct Replicas {
     share_groups: Arc<ShareGroups>,
     /// Partitions whose ISR must be checked.
     pub(super) isr_checks: Arc<IsrCheckQueue>,
+    pub(super) losses: Arc<Losses>,
     pub fetchers: Fetchers,
     log_checks: LogChecks,
     reported: Reported,
@@ -63,6 +64,7 @@ impl Replicas {
             coordinators,
             share_groups,
             isr_checks: Arc::default(),
+            losses: Arc::default(),
             fetchers,
             log_checks: LogChecks::default(),
             reported: Reported::default(),

@@ -1,7 +1,6 @@
 //! A partition whose log is part of the backup in the bucket ([`crate::tier::log_backup`]).
 
 use std::io;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -124,21 +123,20 @@ impl Partition {
 
     fn log_before_role(&self) -> LogBeforeRole {
         let end = self.log.log_end_offset();
-        let loss = if self.has_new_loss.load(Ordering::Relaxed) { self.lost() } else { None };
         LogBeforeRole {
             end,
             last_epoch: Offset::new(end.get() - 1).and_then(|last| self.log.epoch_of(last)),
-            lost_from: loss.map(|lost| lost.from),
+            lost_from: self.lost_at_log_end().map(|lost| lost.from),
         }
     }
 
     fn note_recovered(&self, end: Offset) {
-        let mut lost = self.lost.lock();
-        if let Some(missing) = lost.take_if(|missing| !missing.is_empty())
-            && missing.to > end
-        {
-            *lost = Some(Missing { from: missing.from.max(end), to: missing.to });
-        }
+        self.correct_lost(|lost| {
+            if lost.is_empty() {
+                return Some(lost);
+            }
+            (lost.to > end).then(|| Missing { from: lost.from.max(end), to: lost.to })
+        });
     }
 
     /// Tries until the role ends.

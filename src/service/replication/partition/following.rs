@@ -74,22 +74,13 @@ impl Partition {
             }
             self.compared_epoch.store(epoch.get(), Ordering::Relaxed);
             self.has_missed_removals.store(false, Ordering::Relaxed);
-            if self.has_new_loss.load(Ordering::Relaxed) {
-                self.forget_repaired_loss(assigned.unclean_epoch);
-            }
+            self.forget_repaired_loss(assigned.unclean_epoch);
+            self.note_lost_start_before(log_start);
             return self
                 .log
                 .raise_log_start(log_start, RemovalReason::LeaderStart { epoch, start: log_start });
         }
         MaybeFuture::Ready(())
-    }
-
-    /// After a power failure, the winner of the `election` may have had the records that this replica took for lost.
-    fn forget_repaired_loss(&self, election: Option<LeaderEpoch>) {
-        self.lost.lock().take_if(|lost| {
-            let last = Offset::new(lost.to.get() - 1).unwrap_or_default();
-            last < self.log.log_end_offset() && self.log.epoch_of(last) < election
-        });
     }
 
     /// Whether this process has neither led the partition since the `election`, nor found that a leader has all of its records.

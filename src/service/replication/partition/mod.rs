@@ -6,6 +6,7 @@ mod error;
 mod following;
 mod full;
 mod leading;
+mod losses;
 mod offline;
 mod producer_queue;
 mod reading;
@@ -26,6 +27,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 
 pub use error::PartitionError;
+pub use losses::{Losses, LossesSnapshot};
 pub use reading::Source;
 pub use roles::Applied;
 
@@ -35,7 +37,7 @@ use super::isr_checks::IsrCheckQueue;
 use super::leader::{HandOver, Leader, UnsettledChange};
 use super::offline::OfflineReason;
 use super::traffic::Traffic;
-use crate::log::{AppendInfo, Log, Missing};
+use crate::log::{AppendInfo, Log};
 use crate::tier::log_backup::LogRestore;
 use crate::tier::{Tier, TierLeader};
 use crate::types::mutation::{Mutation, mutated};
@@ -124,10 +126,8 @@ pub struct Partition {
     waiting_appends: Arc<producer_queue::WaitingAppends>,
     isr_checks: Arc<IsrCheckQueue>,
     traffic: Traffic,
-    /// Records that no replica has any more, found since this process started.
-    lost: Mutex<Option<Missing>>,
-    /// It has not led since they were found.
-    has_new_loss: AtomicBool,
+    /// The losses of all replicas of this broker.
+    losses: Arc<Losses>,
     /// See [`Partition::set_least_end`].
     least_end: Mutex<Option<Shared<BoxFuture<'static, Offset>>>>,
     /// The leader's last response has said that this follower may have missed a tombstone or marker.
@@ -191,6 +191,7 @@ impl Partition {
         log: Arc<Log>,
         clock: Clock,
         isr_checks: Arc<IsrCheckQueue>,
+        losses: Arc<Losses>,
     ) -> Arc<Self> {
         Arc::new_cyclic(|me: &Weak<Self>| {
             let partition = Weak::clone(me);
@@ -236,8 +237,7 @@ impl Partition {
                 waiting_appends: Arc::default(),
                 isr_checks,
                 traffic: Traffic::default(),
-                lost: Mutex::default(),
-                has_new_loss: AtomicBool::new(false),
+                losses,
                 least_end: Mutex::default(),
                 has_missed_removals: AtomicBool::new(false),
                 me: Weak::clone(me),
@@ -256,6 +256,11 @@ impl Partition {
 
     pub const fn topic_id(&self) -> TopicId {
         self.topic_id
+    }
+
+    /// Its topic id and index.
+    pub const fn id(&self) -> (TopicId, i32) {
+        (self.topic_id, self.name.partition)
     }
 
     /// Counters of produced and fetched data.

@@ -1,22 +1,16 @@
 //! An offline replica: its broker removes it from the partition's record (rules S9, B5).
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use futures_util::FutureExt as _;
-use futures_util::future::BoxFuture;
-use ketcd_base::{error, info, warn};
+use ketcd_base::{info, warn};
 use tokio::sync::watch;
 
 use super::Partition;
-use super::transition::RoleTransition;
-use crate::log::{Missing, Unusable};
 use crate::metadata::image::{ClusterImage, ReplicaEntry};
 use crate::metadata::txn::partitions::PartitionChange;
 use crate::replication::election::ElectionRules;
 use crate::replication::offline::{self, Decision, OfflineReason, Stage};
-use crate::telemetry::events;
-use crate::types::{LeaderEpoch, MaybeFuture, Offset};
+use crate::types::LeaderEpoch;
 
 pub(super) struct OfflineReplica {
     reason: OfflineReason,
@@ -116,76 +110,6 @@ impl Partition {
                 None
             }
         }
-    }
-
-    /// Reports that recovery removed records that no other replica has. An empty range means that the log is new, and the number of
-    /// records in the old one is unknown.
-    pub fn note_lost(&self, missing: Missing) {
-        if missing.is_empty() {
-            warn!(partition = %self.name, "an empty log replaces a missing one: no other replica has its records, if it had any");
-        } else {
-            error!(
-                partition = %self.name, from = %missing.from, to = %missing.to,
-                "records are lost: this log had them, at least up to there, and no other replica is known to have them"
-            );
-            events::LOST_RECORDS.add((missing.to.get() - missing.from.get()) as f64);
-        }
-        *self.lost.lock() = Some(missing);
-        self.has_new_loss.store(true, Ordering::Relaxed);
-    }
-
-    /// To be called before the log of a leader begins after these records, which no replica has.
-    pub fn note_lost_start(&self, missing: Missing) {
-        let mut lost = self.lost.lock();
-        let earlier = lost.filter(|earlier| earlier.to == missing.from);
-        *lost = Some(Missing { from: earlier.unwrap_or(missing).from, to: missing.to });
-    }
-
-    /// Whether only lost records lie between the offset `from` and the first record. A consumer there reads on: as out of range, most would
-    /// skip the whole log. In an empty log it is out of range, because no record would move it to the end.
-    pub fn is_lost_before_first_record(&self, from: Offset) -> bool {
-        let start = self.log.log_start_offset();
-        from < start
-            && start < self.log.log_end_offset()
-            && self.lost().is_some_and(|lost| lost.from <= from && lost.to == start)
-    }
-
-    /// Makes the next leadership wait for `end`, which the log has once reached, and skip the offsets that it lacks. To be called before
-    /// [`Partition::apply`].
-    pub fn set_least_end(&self, end: BoxFuture<'static, Offset>) {
-        *self.least_end.lock() = Some(end.shared());
-    }
-
-    pub(super) fn then_skip_to_least_end(
-        self: &Arc<Self>,
-        settled: MaybeFuture<Result<(), Unusable>>,
-        start: &Arc<RoleTransition>,
-    ) -> MaybeFuture<Result<(), Unusable>> {
-        let Some(least_end) = self.least_end.lock().clone() else { return settled };
-        let this = Arc::clone(self);
-        let start = Arc::downgrade(start);
-        MaybeFuture::Pending(Box::pin(async move {
-            if this.check_leader(None).is_err() {
-                return settled.await;
-            }
-
-            let (settled, to) = tokio::join!(settled.into_future(), least_end);
-            settled?;
-            let from = this.log.log_end_offset();
-            if to <= from {
-                return Ok(());
-            }
-            this.while_starting(&start, |epoch| {
-                this.note_lost(Missing { from, to });
-                this.log.skip_to(to, epoch)
-            })
-            .await
-        }))
-    }
-
-    /// The offset range (end exclusive) of records that no replica had any more when this broker recovered the log.
-    pub fn lost(&self) -> Option<Missing> {
-        *self.lost.lock()
     }
 
     /// Call this when the change has an outcome, also an unknown one. The image shows the outcome.

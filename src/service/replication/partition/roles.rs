@@ -305,9 +305,7 @@ impl Partition {
             self.log.begin_epoch(epoch); // rule L1
             self.compared_epoch.store(epoch.get(), Ordering::Relaxed);
             *self.least_end.lock() = None;
-            if self.has_new_loss.swap(false, Ordering::Relaxed) {
-                self.isr_checks.led_with_loss.add(self);
-            }
+            self.report_loss();
         }
         assigned.last_begun = epoch;
 

@@ -9,7 +9,7 @@ use ketcd_base::warn;
 
 use super::{ActiveRole, Applied, Partition, PartitionError, Start};
 use crate::log::RemovalReason;
-use crate::log::{AbortedTransaction, FoundOffset, Read, ReadOptions, Unusable};
+use crate::log::{AbortedTransaction, FoundOffset, Missing, Read, ReadOptions, Unusable};
 use crate::metadata::image::{ClusterImage, ReplicaEntry};
 use crate::metadata::txn::partitions::PartitionChange;
 use crate::replication::tiered;
@@ -161,8 +161,7 @@ impl Partition {
 
     /// Whether the log may lack records that the bucket has.
     pub(super) fn may_be_behind_bucket(&self, applied: &Applied) -> bool {
-        self.has_new_loss.load(Ordering::Relaxed)
-            || tiered::may_lack_records(&applied.image, &applied.state, applied.me.id)
+        self.lost().is_some() || tiered::may_lack_records(&applied.image, &applied.state, applied.me.id)
     }
 
     /// A single replica leads on when its broker registers again. But another process may have had the broker's id meanwhile, and have
@@ -212,7 +211,7 @@ impl Partition {
         let snapshot = tier.producer_snapshot(at).await;
         let restart = |_| {
             warn!(partition = %self.name, %records_end, %at, "the log lacks records: it continues after those in the bucket");
-            self.lost.lock().iter_mut().for_each(|lost| lost.from = lost.from.max(at));
+            self.correct_lost(|lost| Some(Missing { from: lost.from.max(at), ..lost }));
             if has_other_records {
                 return self.log.set_aside(at);
             }

@@ -28,6 +28,17 @@ async fn until_consumer_stops_at(brokers: &Brokers, offset: i64) {
     .await;
 }
 
+fn base_of_second_segment(brokers: &Brokers) -> i64 {
+    brokers.files(1, "t-0", ".log")[1].file_stem().unwrap().to_str().unwrap().parse().unwrap()
+}
+
+async fn until_consumer_at_offset_1_reads_on_at(brokers: &Brokers, offset: i64) {
+    let consumed = eventually("a consumer among the lost records reads on", async || {
+        consume(&mut brokers.leader_of_t().await, "t", 0, 1).await
+    });
+    assert_eq!(consumed.await[0].0, offset);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn record_that_is_damaged_on_all_replicas_stops_no_writes_and_is_given_up_while_they_run() {
     for replicas in [&[1, 2, 3][..], &[1]] {
@@ -59,8 +70,7 @@ async fn records_are_not_given_up_while_a_replica_is_away() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn log_begins_after_the_oldest_segment_if_that_is_removed_on_all_brokers() {
     let Some(mut brokers) = Brokers::filled(&[1, 2, 3], &SMALL_SEGMENTS).await else { return };
-    let second: i64 =
-        brokers.files(1, "t-0", ".log")[1].file_stem().unwrap().to_str().unwrap().parse().unwrap();
+    let second = base_of_second_segment(&brokers);
     brokers
         .restart_all_after(|it| {
             (1..=3).for_each(|id| fs::remove_file(&it.files(id, "t-0", ".log")[0]).unwrap())
@@ -68,13 +78,33 @@ async fn log_begins_after_the_oldest_segment_if_that_is_removed_on_all_brokers()
         .await;
     let last = brokers.put("new", Some("v")).await;
 
-    let waiting = eventually("a consumer at the old start reads on", async || {
-        consume(&mut brokers.leader_of_t().await, "t", 0, 0).await
-    });
-    assert_eq!(waiting.await[0].0, second);
+    until_consumer_at_offset_1_reads_on_at(&brokers, second).await;
 
     is_reported_until_accepted(&mut brokers, &format!("t-0 from offset 0 to {} or later", second - 1)).await;
     brokers.until_consumed(&Vec::from_iter(second..=last)).await;
+
+    // Each broker leads in turn.
+    for id in 1..=3 {
+        assert!(brokers.stop(id).success());
+        until_consumer_at_offset_1_reads_on_at(&brokers, second).await;
+        brokers.restart(id).await;
+        brokers.until_in_sync("t").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lost_start_of_an_only_replica_is_known_after_a_kill() {
+    let Some(mut brokers) = Brokers::filled(&[1], &SMALL_SEGMENTS).await else { return };
+    let second = base_of_second_segment(&brokers);
+    brokers.restart_all_after(|it| fs::remove_file(&it.files(1, "t-0", ".log")[0]).unwrap()).await;
+    until_consumer_at_offset_1_reads_on_at(&brokers, second).await;
+
+    brokers.kill(1);
+    brokers.restart(1).await;
+    until_consumer_at_offset_1_reads_on_at(&brokers, second).await;
+    brokers
+        .until_command("cluster health", 1, &format!("t-0 from offset 0 to {} or later", second - 1))
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -136,4 +166,42 @@ async fn only_replica_from_an_older_snapshot_does_not_reuse_committed_offsets() 
     brokers.until_command("cluster drain 1 --replicas --wait", 0, "").await;
     brokers.until_command("cluster health", 1, &format!("t-0 from offset {RECORDS} to {lost}")).await;
     brokers.until_command(ACCEPT, 0, "1 range given up").await;
+}
+
+/// Leaves the committed offset of a group at the end of `t-0`. Brokers 2 and 3 alone can coordinate that group, and are stopped with broker 1.
+async fn commit_and_stop_all(brokers: &mut Brokers) {
+    brokers.until_command("group seek g --topic t --to-latest --yes", 0, "").await;
+    brokers.until_command("topic reassign __consumer_offsets 0=2,3 --wait", 0, "").await;
+    (1..=3).for_each(|id| assert!(brokers.stop(id).success()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_replica_that_restarts_while_it_waits_for_the_groups_does_not_reuse_offsets() {
+    for has_snapshot in [true, false] {
+        let Some(mut brokers) = Brokers::filled(&[1], &[]).await else { return };
+        let data = brokers.data_of(1);
+        let snapshot = data.with_extension("snapshot");
+        assert!(brokers.stop(1).success());
+        assert!(command("cp").arg("-a").args([&data, &snapshot]).status().unwrap().success());
+
+        brokers.restart(1).await;
+        let lost = brokers.put("lost", Some("v")).await;
+        commit_and_stop_all(&mut brokers).await;
+        fs::remove_dir_all(&data).unwrap();
+        if has_snapshot {
+            fs::rename(snapshot, data).unwrap();
+        }
+
+        brokers.restart(1).await;
+        brokers.kill(1);
+        brokers.restart(1).await;
+        assert!(brokers.stop(1).success());
+        for id in 1..=3 {
+            brokers.restart(id).await;
+        }
+
+        assert_eq!(brokers.put("new", Some("v")).await, lost + 1);
+        let first = if has_snapshot { RECORDS } else { 0 };
+        brokers.until_command("cluster health", 1, &format!("t-0 from offset {first} to {lost}")).await;
+    }
 }

@@ -61,7 +61,7 @@ impl Replica {
         let open = |index: i32| {
             let name = TopicPartition::new(TopicName::new("t").unwrap(), index);
             let log = dirs.open_log(&name, topic(), Arc::new(config.clone())).unwrap();
-            Partition::new(name, topic(), log, clock.clone(), Arc::default())
+            Partition::new(name, topic(), log, clock.clone(), Arc::default(), Arc::default())
         };
         let partitions = (0..partitions).map(open).collect();
         Self { me: entry(id), partitions, dirs, _root: root }

@@ -16,8 +16,9 @@ use crate::broker::context::partitions::PartitionId;
 use crate::broker::peers::ReadReport;
 use crate::broker::replicas::Replicas;
 use crate::client::reports::{HOLES, HolesQuestion, ReplicaHoles};
-use crate::log::{HoleKind, Log};
+use crate::log::Log;
 use crate::metadata::image::ClusterImage;
+use crate::replication::holes::end_of_missing_files;
 use crate::replication::{Partition, election, members};
 use crate::types::throttle::SharedThrottle;
 use crate::types::{BrokerId, Offset};
@@ -82,12 +83,7 @@ fn check_rate(cx: &BrokerContext, image: &ClusterImage) -> f64 {
 /// What is known of an open log now.
 pub(super) fn known_holes(log: &Log) -> ReplicaHoles {
     let holes = log.holes();
-    let mut first = log.log_start_offset().get();
-    for hole in &holes {
-        if hole.kind == HoleKind::MissingFile && hole.offsets.start == first {
-            first = hole.offsets.end;
-        }
-    }
+    let first = end_of_missing_files(log.log_start_offset().get(), &holes);
 
     let holes = holes.into_iter().map(|hole| hole.offsets).collect();
     ReplicaHoles { with_files: first..log.log_end_offset().get(), holes, is_checked: false }

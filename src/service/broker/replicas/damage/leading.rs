@@ -70,11 +70,13 @@ impl Replicas {
             return;
         }
 
-        partition.note_lost_start(missing);
+        // ORDER: the log no longer shows the loss when it begins later.
+        self.losses.report_lost_start(partition.id(), missing);
+        self.losses.store().await;
+
         match log.delete_records_before(first, WITHOUT_FILES).await {
             Ok(_) => {
-                warn!(partition = %partition.name(), from = %missing.from, to = %first, "no replica has the oldest segments: the log begins after them");
-                self.reported.add_loss(partition, missing);
+                warn!(partition = %partition.name(), from = %missing.from, to = %first, "no replica has the oldest segments: the log begins after them")
             }
             Err(error) => {
                 debug!(partition = %partition.name(), %error, "the log cannot begin after its missing segments yet")

@@ -7,9 +7,8 @@ use ketcd_base::{debug, error, info};
 
 use super::PACE;
 use super::checks::leader_of;
-use crate::broker::context::partitions::PartitionId;
 use crate::broker::replicas::Replicas;
-use crate::log::Unusable;
+use crate::log::{Missing, Unusable};
 use crate::replication::repair::{Cause, Step, next_step};
 use crate::replication::{OfflineReason, Partition, Stage};
 use crate::types::{BrokerId, Offset};
@@ -79,12 +78,8 @@ impl Repair {
         }
     }
 
-    fn id(&self) -> PartitionId {
-        (self.partition.topic_id(), self.partition.name().partition)
-    }
-
     fn is_held(&self) -> bool {
-        self.replicas.held(self.id()).is_some_and(|held| Arc::ptr_eq(&held, &self.partition))
+        self.replicas.held(self.partition.id()).is_some_and(|held| Arc::ptr_eq(&held, &self.partition))
     }
 
     fn stage(&self) -> Option<Stage> {
@@ -131,8 +126,8 @@ impl Repair {
 
         let leader = replicas.leader_that_serves(partition, fault.from).await?;
         // A leader of an earlier version does not check this in all cases.
-        let stops_writes =
-            is_open && replicas.is_needed_for_writes(&replicas.cx.image(), self.id(), replicas.cx.id());
+        let stops_writes = is_open
+            && replicas.is_needed_for_writes(&replicas.cx.image(), self.partition.id(), replicas.cx.id());
         (!stops_writes).then_some(Agreement { fault, leader })
     }
 
@@ -177,6 +172,10 @@ impl Repair {
             partition.log().accept_damage(None).await?;
         }
 
+        if cause == Cause::MissingEnd {
+            self.replicas.losses.forget_lost_end(partition.id());
+        }
+
         let name = partition.name();
         let end = partition.log().log_end_offset();
         if cause == Cause::MissedRemovals {
@@ -189,7 +188,14 @@ impl Repair {
     }
 
     async fn give_up_end(&mut self) -> Result<(), Unusable> {
+        let Some(Unusable::EndMissing { end, known }) = self.partition.log().damage() else { return Ok(()) };
+        // The broker may stop while it waits for the group coordinators, and the next start would not know that a log directory is missing.
+        self.store_lost_end(Missing { from: end, to: known }).await;
+
         let skip_to = self.end_for_only_replica().await;
+        if let Some(to) = skip_to.filter(|to| *to > known) {
+            self.store_lost_end(Missing { from: end, to }).await;
+        }
         // Another replica may have begun to lead meanwhile.
         if self.stage() != Some(Stage::LastCopy) {
             return Ok(());
@@ -202,9 +208,14 @@ impl Repair {
         Ok(())
     }
 
+    async fn store_lost_end(&self, missing: Missing) {
+        self.replicas.losses.note_lost_end(self.partition.id(), missing);
+        self.replicas.losses.store().await;
+    }
+
     /// An only replica skips to this offset, so that none is used twice. Replicas of a replicated partition compare leader epochs instead.
     async fn end_for_only_replica(&self) -> Option<Offset> {
-        let (topic, index) = self.id();
+        let (topic, index) = self.partition.id();
         let is_only_replica = self.replicas.cx.image().partition(topic, index)?.replicas.len() == 1;
         if is_only_replica { Some(self.replicas.largest_committed(&self.partition).await) } else { None }
     }

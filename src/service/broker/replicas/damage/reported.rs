@@ -1,6 +1,5 @@
-//! The holes and the losses that health reports. A file keeps them over restarts.
+//! The holes and the losses that health reports. The file `ketcd-damage` keeps them over restarts.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -12,53 +11,56 @@ use super::PACE;
 use crate::broker::context::partitions::PartitionId;
 use crate::broker::replicas::Replicas;
 use crate::client::reports::LostRange;
-use crate::log::{Hole, Missing};
-use crate::replication::Partition;
-use crate::types::TopicPartition;
+use crate::log::Hole;
+use crate::replication::{LossesSnapshot, Partition};
+use crate::types::{TopicPartition, task};
 
 #[derive(Default)]
 pub(in crate::broker::replicas) struct Reported {
-    /// Its holes are those of the last run that are not checked again yet.
-    current: Mutex<Contents>,
-    /// What the file has; `None` until it is read.
-    stored: tokio::sync::Mutex<Option<Contents>>,
+    /// The holes of the last run that are not checked again yet.
+    earlier_holes: Mutex<Vec<(PartitionId, Hole)>>,
+    /// What the file has.
+    stored: tokio::sync::Mutex<Contents>,
 }
 
 /// The names of the fields are stored in `ketcd-damage`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Contents {
     holes: Vec<(PartitionId, Hole)>,
-    /// An empty range is a log of unknown length. The set is shared, because a new disk may have lost 100,000 logs.
-    losses: Arc<BTreeSet<(PartitionId, i64, i64)>>,
-}
-
-fn id_of(partition: &Partition) -> PartitionId {
-    (partition.topic_id(), partition.name().partition)
-}
-
-impl Reported {
-    pub(super) fn add_loss(&self, partition: &Partition, Missing { from, to }: Missing) {
-        Arc::make_mut(&mut self.current.lock().losses).insert((
-            id_of(partition),
-            from.min(to).get(),
-            to.get(),
-        ));
-    }
+    #[serde(flatten)]
+    losses: LossesSnapshot,
 }
 
 impl Replicas {
+    /// Reads the holes and losses of the last run, and stores which logs may have become shorter since. To be called before a log is opened,
+    /// and before the log directories forget that they may have lost data.
+    pub async fn load_losses(&self) {
+        let log_dirs = Arc::clone(&self.cx.log_dirs);
+        let file = task::spawn_blocking(move || log_dirs.read_damage_report()).await.ok().flatten();
+        let earlier: Contents = file.and_then(|file| serde_json::from_slice(&file).ok()).unwrap_or_default();
+
+        let image = self.cx.image();
+        self.losses.restore(&earlier.losses, |(topic, index)| {
+            image.partition(topic, index).is_some_and(|state| state.replicas.contains(&self.cx.id()))
+        });
+        self.reported.earlier_holes.lock().clone_from(&earlier.holes);
+        *self.reported.stored.lock().await = earlier;
+
+        self.note_logs_that_may_be_short(&image);
+        self.store_reported().await;
+    }
+
     /// The records that this broker has led without, until an operator accepts that.
     pub fn losses(&self) -> Vec<(TopicPartition, Range<i64>)> {
         let image = self.cx.image();
         let name = |(topic, index)| Some(TopicPartition::new(image.topic_by_id(topic)?.name.clone(), index));
-        self.contents().losses.iter().filter_map(|(id, from, to)| Some((name(*id)?, *from..*to))).collect()
+        self.losses.reported().into_iter().filter_map(|(id, offsets)| Some((name(id)?, offsets))).collect()
     }
 
     /// Ends the report of the loss with exactly these offsets. Returns whether there was one.
     pub async fn accept_loss(&self, topic: &str, index: i32, offsets: &Range<i64>) -> bool {
         let Some(id) = self.cx.image().topic(topic).map(|topic| (topic.id, index)) else { return false };
-        let was_reported =
-            Arc::make_mut(&mut self.reported.current.lock().losses).remove(&(id, offsets.start, offsets.end));
+        let was_reported = self.losses.accept(id, offsets);
         if was_reported {
             self.store_reported().await;
         }
@@ -67,7 +69,7 @@ impl Replicas {
 
     /// The holes of all logs here, by partition.
     pub fn holes(&self) -> Vec<(TopicPartition, Hole)> {
-        let holes = self.contents().holes;
+        let holes = self.holes_by_id();
         holes.into_iter().filter_map(|(id, hole)| Some((self.held(id)?.name().clone(), hole))).collect()
     }
 
@@ -101,38 +103,22 @@ impl Replicas {
         self.cx.partitions.topic_by_id(topic)?.partition(index).cloned()
     }
 
-    fn contents(&self) -> Contents {
-        for partition in self.isr_checks.led_with_loss.take(usize::MAX) {
-            if let Some(missing) = partition.lost() {
-                self.reported.add_loss(&partition, missing);
-            }
-        }
-
-        let mut contents = self.reported.current.lock().clone();
+    fn holes_by_id(&self) -> Vec<(PartitionId, Hole)> {
+        let mut holes = self.reported.earlier_holes.lock().clone();
         for partition in self.with_holes() {
-            contents.holes.extend(partition.log().holes().into_iter().map(|hole| (id_of(&partition), hole)));
+            holes.extend(partition.log().holes().into_iter().map(|hole| (partition.id(), hole)));
         }
-        contents.holes.sort_by_key(|(id, hole)| (*id, hole.offsets.start));
-        contents.holes.dedup();
-        contents
+        holes.sort_by_key(|(id, hole)| (*id, hole.offsets.start));
+        holes.dedup();
+        holes
     }
 
-    /// Reads the file, and keeps it current.
+    /// Keeps the file current.
     pub(super) async fn keep_reported(&self) {
-        let log_dirs = Arc::clone(&self.cx.log_dirs);
-        let file = self.cx.log_dirs.describe(move || log_dirs.read_damage_report()).await;
-        let earlier: Contents = file.and_then(|file| serde_json::from_slice(&file).ok()).unwrap_or_default();
-        {
-            let mut current = self.reported.current.lock();
-            current.holes.clone_from(&earlier.holes);
-            Arc::make_mut(&mut current.losses).extend(earlier.losses.iter());
-        }
-        *self.reported.stored.lock().await = Some(earlier);
-
         let store = async {
             loop {
-                tokio::time::sleep(PACE).await;
-                self.store_reported().await;
+                let _ = tokio::time::timeout(PACE, self.losses.store_requested()).await;
+                self.losses.store_with(self.store_reported()).await;
             }
         };
         tokio::join!(self.check_earlier_holes(), store);
@@ -140,16 +126,15 @@ impl Replicas {
 
     /// An operator may have repaired them meanwhile. A log that cannot be checked has a problem of its own.
     async fn check_earlier_holes(&self) {
-        let next = || self.reported.current.lock().holes.last().map(|(id, hole)| (*id, hole.segment));
+        let next = || self.reported.earlier_holes.lock().last().map(|(id, hole)| (*id, hole.segment));
         while let Some((id, segment)) = next() {
             let _ = self.cx.applied.subscribe().wait_for(|revision| *revision > 0).await;
             if let Some(partition) = self.held(id) {
                 let _ = partition.log().check_offsets(segment..segment + 1).await;
             }
             self.reported
-                .current
+                .earlier_holes
                 .lock()
-                .holes
                 .retain(|(other, hole)| (*other, hole.segment) != (id, segment));
         }
     }
@@ -159,15 +144,15 @@ impl Replicas {
         // The other partitions of a request make their changes first, so that they share the write.
         tokio::task::yield_now().await;
         let mut stored = self.reported.stored.lock().await;
-        let contents = self.contents();
-        if stored.as_ref().is_none_or(|stored| *stored == contents) || self.cx.log_dirs.is_any_slow() {
+        let contents = Contents { holes: self.holes_by_id(), losses: self.losses.snapshot() };
+        if *stored == contents || self.cx.log_dirs.is_any_slow() {
             return;
         }
 
         let log_dirs = Arc::clone(&self.cx.log_dirs);
         let file = serde_json::json!(contents).to_string().into_bytes();
         match self.cx.log_dirs.describe(move || Some(log_dirs.write_damage_report(file))).await {
-            Some(Ok(())) => *stored = Some(contents),
+            Some(Ok(())) => *stored = contents,
             failure => debug!(?failure, "the damage that health reports cannot be stored"),
         }
     }

@@ -101,7 +101,14 @@ impl Replica {
 
 fn partition_of(fixture: &Fixture) -> Arc<Partition> {
     let name = TopicPartition::new(TopicName::new("t").unwrap(), 0);
-    Partition::new(name, topic(), fixture.log(config()), fixture.clock.clone(), Arc::default())
+    Partition::new(
+        name,
+        topic(),
+        fixture.log(config()),
+        fixture.clock.clone(),
+        Arc::default(),
+        Arc::default(),
+    )
 }
 
 impl Drop for Replica {
