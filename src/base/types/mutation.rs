@@ -136,6 +136,10 @@ pub enum Mutation {
     U1LastKnownFirst,
     /// The last known leader wins although another log is more complete.
     U1ShorterLog,
+    /// The logs are compared without waiting for the replicas whose brokers are offline.
+    U1OfflineNotAwaited,
+    /// The last in-sync replica stays in the ISR although it has lost its log.
+    U1LostLogStaysInSync,
     /// A member that leaves a small ISR does not become eligible.
     U2NoElr,
     /// The ELR is kept when the ISR is large enough again.
@@ -144,6 +148,12 @@ pub enum Mutation {
     U2RefutedCounts,
     /// A preferred leader is elected although it is not in the ISR.
     U4OutsideIsr,
+    /// A preferred leader is elected although it has damaged records that the leader can serve.
+    U4PrefersDamaged,
+    /// A reassignment removes in-sync replicas although a remaining one is out of sync.
+    U4KeepsOutOfSync,
+    /// A reassignment removes in-sync replicas although no remaining one has checked its log.
+    U4KeepsUnchecked,
     /// A stopping broker is added to the ISR again.
     U5TakenBack,
     /// A log with damaged committed records is truncated before the damage and continues, as after a torn end.

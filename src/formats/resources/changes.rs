@@ -278,10 +278,12 @@ async fn set_replicas(
     let Some(topic) = present.topics.get(name) else {
         return Ok(Err("the topic was deleted meanwhile".to_owned()));
     };
-    let placed = match replicas::place(&topic.replicas, &present.brokers, Some(factor)) {
-        Ok(placed) => placed,
-        Err(why) => return Ok(Err(why)),
-    };
+    let unhealthy = replicas::Unhealthy::of(name, peer).await?;
+    let placed =
+        match replicas::place_keeping_healthy(&topic.replicas, &present.brokers, Some(factor), &unhealthy) {
+            Ok(placed) => placed,
+            Err(why) => return Ok(Err(why)),
+        };
     let moves = placed
         .into_iter()
         .filter(|(partition, _)| topic.replicas.get(partition).is_some_and(|old| old.len() != factor));

@@ -169,6 +169,7 @@ const fn of_reassignment(error: &reassignment::ReassignmentError) -> ErrorCode {
         ReassignmentError::NoPartition => ErrorCode::UnknownTopicOrPartition,
         ReassignmentError::CatchingUp { .. }
         | ReassignmentError::TooFewInSync { .. }
+        | ReassignmentError::NotChecked
         | ReassignmentError::NoLeader => ErrorCode::InvalidReplicaAssignment,
         ReassignmentError::NotInProgress => ErrorCode::NoReassignmentInProgress,
     }

@@ -169,7 +169,7 @@ impl Broker {
         task::spawn_tracked(tasks, fetch::session::cache::run(self.fetches.clone(), stop.clone()));
         task::spawn_tracked(tasks, share::idle::run(self.share_groups.clone(), stop.clone()));
         task::spawn_tracked(tasks, share::lost::run(self.share_groups.clone(), stop.clone()));
-        task::spawn_tracked(tasks, controller::run(self.cx.clone(), stop.clone()));
+        task::spawn_tracked(tasks, controller::run(self.peers.clone(), self.replicas.clone(), stop.clone()));
         task::spawn_tracked(tasks, after_restore::run(self.restore.clone(), stop.clone()));
         task::spawn_tracked(tasks, internal_topics::run(self.coordinators.clone(), stop.clone()));
         let balancer = Balancer {

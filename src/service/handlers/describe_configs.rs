@@ -22,7 +22,7 @@ use crate::broker::controller::rebalance_preview;
 use crate::broker::errors::ApiError;
 use crate::broker::reports::why;
 use crate::broker::tiering;
-use crate::client::reports::{DRAIN_PREVIEW, REBALANCE_PREVIEW, TIERS, WHY};
+use crate::client::reports::{DAMAGED, DRAIN_PREVIEW, REBALANCE_PREVIEW, TIERS, WHY};
 use crate::config::key::Kind;
 use crate::config::{ConfigRow, ConfigSource};
 use crate::metadata::image::ConfigEntity;
@@ -148,7 +148,8 @@ fn rows(
     }
 }
 
-/// The entries whose names are not in the registry of keys: what was applied, the report about one partition, the tiers of a topic, and plans.
+/// The entries whose names are not in the registry of keys: what was applied, the report about one partition, the tiers and the damaged
+/// replicas of a topic, and plans.
 async fn without_keys(
     context: &RequestContext,
     access: &Access,
@@ -176,6 +177,11 @@ async fn without_keys(
             let held = context.broker.cx.partitions.topic(name.as_str());
             let tiers = held.map(|topic| tiering::reports(&topic)).unwrap_or_default();
             Ok(vec![(TIERS.name.to_owned(), TIERS.encode(&tiers))])
+        }
+        (ConfigEntity::Topic(name), None) if is_named(resource, DAMAGED.name) => {
+            let topic = image.topic(name.as_str()).ok_or_else(|| not_found(&name))?;
+            let damaged = context.broker.admin.damaged_replicas(topic).await;
+            Ok(vec![(DAMAGED.name.to_owned(), DAMAGED.encode(&damaged))])
         }
         (ConfigEntity::Broker(_), _) => Ok(planned_moves(context, resource).await.into_iter().collect()),
         _ => Ok(Vec::new()),

@@ -1,7 +1,8 @@
 //! ElectLeaders (key 43), v0-2. Preferred and unclean elections (KIP-460). Any broker handles it.
 //!
 //! - v0 supports only the preferred election, and has no top-level error.
-//! - Without partitions it covers all of them. The response then leaves out those that have the right leader, as in Kafka.
+//! - Without partitions it covers all of them. The response then leaves out those that have the right leader, as in Kafka, and those whose
+//!   preferred replica is damaged.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,8 +14,8 @@ use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
 use super::dispatch::outcome::{timeout, with_outcome};
 use super::dispatch::wire::text;
+use crate::broker::Broker;
 use crate::broker::admin::elect_leaders::{ElectionKind, ElectionRequest, is_not_needed};
-use crate::metadata::image::ClusterImage;
 use crate::protocol::error::ErrorCode;
 
 impl AsyncApi for ElectLeadersRequest {
@@ -32,7 +33,7 @@ impl AsyncApi for ElectLeadersRequest {
         let all = self.topic_partitions.is_none();
         let requests = match &self.topic_partitions {
             None if allowed.is_err() => Vec::new(),
-            None => all_that_need(&context.broker.image(), kind),
+            None => all_that_need(&context.broker, kind).await,
             Some(topics) => {
                 let named = topics.iter().flat_map(|topic| {
                     let name: Arc<str> = topic.topic.as_str().into();
@@ -75,10 +76,17 @@ impl AsyncApi for ElectLeadersRequest {
     }
 }
 
-fn all_that_need(image: &ClusterImage, kind: ElectionKind) -> Vec<ElectionRequest> {
-    image
+async fn all_that_need(broker: &Broker, kind: ElectionKind) -> Vec<ElectionRequest> {
+    let image = broker.cx.image();
+    let mut requests: Vec<_> = image
         .partitions()
-        .filter(|(_, _, state)| !is_not_needed(image, kind, state))
+        .filter(|(_, _, state)| !is_not_needed(&image, kind, state))
         .map(|(topic, partition, _)| ElectionRequest { topic: topic.name.as_str().into(), partition })
-        .collect()
+        .collect();
+
+    if kind == ElectionKind::Preferred {
+        let skipped = broker.admin.with_damaged_preferred(&requests).await;
+        requests.retain(|request| !skipped.contains(request));
+    }
+    requests
 }

@@ -8,6 +8,7 @@ use crate::metadata::txn::partitions::{PartitionChange, Precondition};
 use crate::types::mutation::{Mutation, mutated};
 use crate::types::{BrokerId, LeaderEpoch};
 
+use super::election::last_copy::{self, MissingPart};
 use super::election::{self, ElectionRules};
 use super::members;
 use crate::metadata::txn::partition_ref::PartitionRef;
@@ -17,6 +18,8 @@ use crate::metadata::txn::partition_ref::PartitionRef;
 pub enum OfflineReason {
     /// Records below the high watermark are missing or damaged: the replica must be repaired before it may join the ISR again.
     Damaged,
+    /// The log ends before records that it had.
+    Shortened,
     /// The whole log is gone: its disk was replaced, or its directory was removed.
     Gone,
     /// The log cannot be read now, but its records may be intact after a restart: an entry in the ELR stays (rule U2).
@@ -33,6 +36,7 @@ impl OfflineReason {
     pub const fn reason(self) -> &'static str {
         match self {
             Self::Damaged => "committed records are missing or damaged there",
+            Self::Shortened => "the end of its log is missing",
             Self::Gone => "its log is gone",
             Self::Offline => "its log directory is offline",
             Self::NotOpened => "its log cannot be opened",
@@ -43,7 +47,7 @@ impl OfflineReason {
 
     /// Whether the records may be intact.
     pub const fn is_temporary(self) -> bool {
-        !matches!(self, Self::Damaged | Self::Gone)
+        !matches!(self, Self::Damaged | Self::Shortened | Self::Gone)
     }
 }
 
@@ -54,7 +58,7 @@ pub enum Stage {
     Pending,
     /// Another replica leads and has the committed records: this one may be repaired and then join again.
     Replaceable,
-    /// No other replica is known to have the committed records. The record stays as it is, else no replica could be elected later.
+    /// No other replica is known to have the committed records. The record still lets this one be elected.
     LastCopy,
 }
 
@@ -117,10 +121,11 @@ pub fn decide(
     let is_waited_for = |entry: &&ReplicaEntry| waits || image.replica_data(**entry) == ReplicaData::Intact;
     let is_last = !state.isr.iter().chain(&state.elr).filter(is_other).any(|entry| is_waited_for(&entry));
     if is_last && !mutated(Mutation::S9LastCopyLeaves) {
-        return if reason == OfflineReason::Gone && state.replicas.len() > 1 {
-            without_log(at, state, me, rules)
-        } else {
-            Decision::Reached(Stage::LastCopy)
+        return match reason {
+            OfflineReason::Gone if state.replicas.len() > 1 => without_log(at, state, me, last_role, rules),
+            OfflineReason::Shortened => last_copy::withdraw(at, me, MissingPart::End, last_role)
+                .map_or(Decision::Reached(Stage::LastCopy), |change| Decision::Write(Box::new(change))),
+            _ => Decision::Reached(Stage::LastCopy),
         };
     }
     let needs_new_epoch = !reason.is_temporary()
@@ -160,11 +165,12 @@ pub fn decide(
 }
 
 /// Decides for a replica without its log if all members may have lost data, for example because the power failed everywhere. By rule U1 the
-/// last known leader would lead: if that is this broker, another member takes its place.
+/// last known leader would lead: if that is this broker, another member takes its place. Without one, this broker compares the logs itself.
 fn without_log(
     at: PartitionRef<'_>,
     state: &PartitionImage,
     me: ReplicaEntry,
+    last_role: LeaderEpoch,
     rules: ElectionRules,
 ) -> Decision {
     let image = at.image;
@@ -188,11 +194,9 @@ fn without_log(
         })
     });
 
-    match change {
+    match change.or_else(|| last_copy::withdraw(at, me, MissingPart::WholeLog, last_role)) {
         Some(change) => Decision::Write(Box::new(change)),
-        None if rules.unclean || (is_last_known && others().next().is_none()) => {
-            Decision::Reached(Stage::LastCopy)
-        }
+        None if rules.unclean || is_last_known => Decision::Reached(Stage::LastCopy),
         None => Decision::Reached(Stage::Pending),
     }
 }
@@ -291,6 +295,20 @@ mod tests {
         assert_eq!(ballot.reason, ElectionReason::LastKnownLeader);
         assert!(matches!(world.submit(&ballot.change), PartitionOutcome::Written(_)));
         assert_eq!(decide_of(&world, 1, OfflineReason::Gone, 1), Decision::Reached(Stage::Replaceable));
+    }
+
+    #[test]
+    fn only_isr_member_empties_the_isr_before_it_goes_on_without_its_files() {
+        for (is_intact, reason) in
+            [(false, OfflineReason::Gone), (true, OfflineReason::Gone), (true, OfflineReason::Shortened)]
+        {
+            let mut world = World::with(&[1, 2, 3], |state| state.isr.truncate(1));
+            world.restarts(1, is_intact);
+
+            withdraws(&mut world, 1, reason, 1);
+            assert_eq!(decide_of(&world, 1, reason, 1), Decision::Reached(Stage::LastCopy));
+            assert_eq!(world.ballot(1, 1).unwrap().offline_wait, None);
+        }
     }
 
     #[test]

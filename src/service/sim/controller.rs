@@ -6,7 +6,7 @@ use super::topic_id;
 use crate::controller::plan::{self, TaskKind};
 use crate::metadata::image::ReplicaEntry;
 use crate::metadata::txn::partitions::{PartitionChange, Precondition};
-use crate::replication::reassignment;
+use crate::replication::reassignment::{self, LogCheck, ReassignmentError};
 use crate::types::BrokerId;
 
 /// A request of an operator.
@@ -43,6 +43,9 @@ pub fn decide(
         };
         changes.extend(change.ok().flatten().map(|change| (change, Purpose::Asked)));
     }
+    process.log_checks.retain(|partition, check| {
+        image.partition(topic_id(), *partition).is_some_and(|state| check.is_for(state))
+    });
     let acts = process.held().is_some() && !process.is_fenced(context.now);
     if !acts {
         return changes;
@@ -54,14 +57,24 @@ pub fn decide(
         if process.errands.get(&partition).is_some_and(|not_before| *not_before > context.now) {
             continue;
         }
+        let at = image.at(topic_id(), partition);
+        let Some((_, state)) = at.found() else { continue };
+        let holes = context.holes.get(&partition);
         let change = match task.kind {
-            TaskKind::CompleteReassignment => {
-                reassignment::complete(image.at(topic_id(), partition), min, precondition).ok().flatten()
+            TaskKind::CompleteReassignment => match reassignment::complete(at, min, precondition) {
+                Err(ReassignmentError::NotChecked) => {
+                    let check = process.log_checks.entry(partition).or_insert_with(|| LogCheck::new(state));
+                    check.complete(at, min, precondition)
+                }
+                outcome => outcome.ok().flatten(),
+            },
+            TaskKind::PreferLeader
+                if holes.is_some_and(|holes| reassignment::is_preferred_damaged(state, holes)) =>
+            {
+                None
             }
-            TaskKind::PreferLeader => {
-                reassignment::prefer(image.at(topic_id(), partition), min, precondition)
-            }
-            TaskKind::TidyElr => reassignment::tidy_elr(image.at(topic_id(), partition), min, precondition),
+            TaskKind::PreferLeader => reassignment::prefer(at, min, precondition),
+            TaskKind::TidyElr => reassignment::tidy_elr(at, min, precondition),
         };
         if let Some(change) = change {
             process.errands.insert(partition, u64::MAX);

@@ -20,9 +20,21 @@ pub struct Log {
     pub damaged: Option<usize>,
     /// Records from here on cannot be read: the scrub found that while the process runs.
     pub scrubbed: Option<usize>,
+    /// This record is damaged, and nothing has read it since.
+    pub flipped: Option<usize>,
 }
 
 impl Log {
+    /// What a process finds of a log whose directory or disk is gone.
+    pub fn missing() -> Self {
+        Self { damaged: Some(0), ..Self::default() }
+    }
+
+    /// Whether the log is [missing](Log::missing), and no empty one has replaced it yet.
+    pub const fn is_missing(&self) -> bool {
+        self.damaged.is_some() && self.values.is_empty()
+    }
+
     pub fn end(&self) -> Offset {
         at(self.values.len())
     }
@@ -50,6 +62,7 @@ impl Log {
         self.synced = self.synced.min(to);
         self.damaged = self.damaged.filter(|from| *from < to);
         self.scrubbed = self.scrubbed.filter(|from| *from < to);
+        self.flipped = self.flipped.filter(|index| *index < to);
         // Other records may be appended there, and a crash may follow before the next checkpoint.
         self.checkpoint = self.checkpoint.min(i64::try_from(to).unwrap());
         self.epochs.truncate_from_end(i64::try_from(to).unwrap());

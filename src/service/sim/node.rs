@@ -20,6 +20,8 @@ pub enum Loss {
     Disk,
     /// Only the process dies, and a bit flips in each of its logs: records behind it cannot be read.
     Damage,
+    /// Only the process dies, and the directories of its logs are removed. Its next registration does not show that.
+    Folders,
 }
 
 /// What the disk holds besides the logs. All of it is synced when it is written.
@@ -132,7 +134,10 @@ impl Node {
                 log.damaged = Some(log.damaged.map_or(from, |before| before.min(from)));
             }
         }
-        if matches!(loss, Loss::Nothing | Loss::Damage) {
+        if matches!(loss, Loss::Folders | Loss::Disk) {
+            self.disk.logs.values_mut().for_each(|log| *log = Log::missing());
+        }
+        if matches!(loss, Loss::Nothing | Loss::Damage | Loss::Folders) {
             return;
         }
         for log in self.disk.logs.values_mut() {
@@ -147,7 +152,7 @@ impl Node {
         }
         self.lost_in_life = Some(self.last_life);
         match loss {
-            Loss::Nothing | Loss::Damage => {}
+            Loss::Nothing | Loss::Damage | Loss::Folders => {}
             Loss::Unsynced => {
                 self.boot += 1;
                 self.up = false;
@@ -156,7 +161,7 @@ impl Node {
             Loss::Disk => {
                 self.boot += 1;
                 self.up = false;
-                self.disk = Disk::default();
+                self.disk = Disk { logs: std::mem::take(&mut self.disk.logs), ..Disk::default() };
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Checks each write of a partition's record as etcd executes it (rules E1, E4, L6, L13, U1, U2, U5).
+//! Checks each write of a partition's record as etcd executes it (rules E1, E4, L6, L13, U1, U2, U4, U5).
 
 use std::collections::BTreeSet;
 
@@ -79,6 +79,15 @@ pub fn breach(
             "broker {} is kept although it may have lost data since epoch {} (N44)",
             kept.id, kept.epoch
         ));
+    }
+    let is_removed_copy = |entry: &&ReplicaEntry| {
+        !new.replicas.contains(&entry.id) && !old.adding.contains(&entry.id) && !lost_data(entry)
+    };
+    let added = old.adding.iter().filter(|id| new.replicas.contains(id)).count();
+    if old.isr.iter().filter(is_removed_copy).count() > added
+        && let Some(behind) = new.replicas.iter().find(|id| !ids.contains(id))
+    {
+        return Some(format!("in-sync copies are removed although broker {behind} is out of sync (rule U4)"));
     }
     let unclean_election = is_unclean(etcd, old, new);
     if unclean_election && !unclean {

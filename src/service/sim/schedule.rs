@@ -199,7 +199,14 @@ pub fn world_of(seed: u64) -> World {
         for _ in 0..apart.between(1, 4) {
             let id = apart.pick(&world.brokers());
             let at = world.now + apart.between(200, length);
-            world.at(at, Event::External(ExternalEvent::Damage(id)));
+            world.at(at, Event::External(ExternalEvent::Damage(id, Loss::Damage)));
+        }
+    }
+    if apart.chance(12) {
+        for _ in 0..apart.between(1, 4) {
+            let id = apart.pick(&world.brokers());
+            let at = world.now + apart.between(200, length);
+            world.at(at, Event::External(ExternalEvent::Damage(id, Loss::Folders)));
         }
     }
     world.at(world.now, Event::Chaos);

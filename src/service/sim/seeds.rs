@@ -34,7 +34,7 @@ const FOUND_BY_OPERATORS: [Mutation; 4] =
 const FOUND_BY_UNIT_TESTS: [Mutation; 1] = [Mutation::L12BeforeHighWatermark];
 
 /// These break no invariant of the checker: they stop clients, or lose records that it does not promise. `scenarios` finds them.
-const FOUND_BY_SCENARIOS: [Mutation; 12] = [
+const FOUND_BY_SCENARIOS: [Mutation; 14] = [
     Mutation::L12BeforeImage,
     Mutation::L14BelowTwo,
     Mutation::L14NotResponded,
@@ -47,6 +47,8 @@ const FOUND_BY_SCENARIOS: [Mutation; 12] = [
     Mutation::L16LeadsIsolated,
     Mutation::L17ResignsWithAll,
     Mutation::U1ShorterLog,
+    Mutation::U4PrefersDamaged,
+    Mutation::U4KeepsUnchecked,
 ];
 
 /// The seeded bugs that the simulation must find, each with a seed that is known to find it.
@@ -96,10 +98,13 @@ pub const MUTATIONS: &[(Mutation, u64)] = &[
     (Mutation::U1Unclean, 1),
     (Mutation::U1UnknownIgnored, 46),
     (Mutation::U1LastKnownFirst, 1),
+    (Mutation::U1OfflineNotAwaited, 389),
+    (Mutation::U1LostLogStaysInSync, 5),
     (Mutation::U2NoElr, 1),
     (Mutation::U2NoClear, 0),
     (Mutation::U2RefutedCounts, 308),
     (Mutation::U4OutsideIsr, 4),
+    (Mutation::U4KeepsOutOfSync, 554),
     (Mutation::U5TakenBack, 42),
     (Mutation::S9CutAndGoOn, 26),
     (Mutation::S9CutInService, 14),

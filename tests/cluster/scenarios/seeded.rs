@@ -16,8 +16,9 @@ fn u1_unknown_ignored_is_found() {
     scenario::run(unreplicated_records::power_failure_of_a_leader(Some("U1UnknownIgnored")));
 }
 
+/// Without the ELR, the election must compare all logs, and waits for the broker that died first.
 #[test]
-#[should_panic(expected = "LostWrite")]
+#[should_panic(expected = "every partition has a leader")]
 fn u2_no_elr_is_found() {
     scenario::run(unreplicated_records::power_failure_of_the_last(Some("U2NoElr")));
 }

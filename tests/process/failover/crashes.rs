@@ -173,13 +173,18 @@ async fn last_known_leader_is_elected_if_all_in_sync_replicas_may_have_lost_data
         0,
         "no election, because broker 1 may come back with intact data"
     );
-    brokers.at(1).start();
+    // The election also compares the log of broker 3.
+    for id in [1, 3] {
+        brokers.at(id).start();
+    }
     let records = brokers
         .records_until("it leads again", |r| r.get(&0).is_some_and(|record| record.leader_epoch == 1))
         .await;
     assert_eq!(records[&0].leader, Some(1), "{records:?}");
     brokers.at(1).wait_for_line(0, "the last known leader has elected");
-    brokers.records_until("2 follows it", |r| r.get(&0).is_some_and(|record| record.isr == [1, 2])).await;
+    brokers
+        .records_until("the others follow it", |r| r.get(&0).is_some_and(|record| record.isr.len() == 3))
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

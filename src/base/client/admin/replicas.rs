@@ -1,11 +1,13 @@
 //! Chooses the replicas of a topic's partitions for another replication factor or other brokers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::configs::Resource;
+use super::configs::{self, Resource};
+use super::{AdminError, topic_name};
 use crate::client::BrokerConn;
-use crate::client::messages::{DescribeConfigsRequest, MetadataResponse};
-use crate::client::reports::NODES;
+use crate::client::messages::metadata_request::MetadataRequestTopic;
+use crate::client::messages::{DescribeConfigsRequest, MetadataRequest, MetadataResponse};
+use crate::client::reports::{DAMAGED, NODES};
 use crate::types::Location;
 
 pub const MIN_IN_SYNC: &str = "min.insync.replicas";
@@ -42,6 +44,56 @@ impl Candidate {
     }
 }
 
+/// The replicas of a topic that a lower replication factor removes first. Each is a partition index with a broker id.
+#[derive(Debug, Default)]
+pub struct Unhealthy {
+    out_of_sync: BTreeSet<(i32, i32)>,
+    damaged: BTreeSet<(i32, i32)>,
+}
+
+impl Unhealthy {
+    /// Asks `peer` about a topic. If it is of an earlier version, or the user may not read the topic's configuration, no damage is known.
+    pub async fn of(topic: &str, peer: &mut BrokerConn) -> Result<Self, AdminError> {
+        let asked = MetadataRequestTopic::default().with_name(Some(topic_name(topic)));
+        let request =
+            MetadataRequest::default().with_allow_auto_topic_creation(false).with_topics(Some(vec![asked]));
+        let metadata = peer.call(&request).await?;
+
+        let mut unhealthy = Self::default();
+        for partition in metadata.topics.iter().flat_map(|topic| &topic.partitions) {
+            let behind = partition.replica_nodes.iter().filter(|id| !partition.isr_nodes.contains(id));
+            unhealthy.out_of_sync.extend(behind.map(|id| (partition.partition_index, id.0)));
+        }
+
+        let entries = match configs::describe_one(
+            peer,
+            &Resource::Topic(topic.to_owned()),
+            Some(&[DAMAGED.name]),
+        )
+        .await
+        {
+            Err(AdminError::Refused { .. }) => Vec::new(),
+            entries => entries?,
+        };
+        let damaged = entries.iter().find_map(|entry| DAMAGED.decode(entry.value.as_deref()?).ok());
+        unhealthy.damaged.extend(damaged.into_iter().flatten().map(|it| (it.partition, it.broker.get())));
+        Ok(unhealthy)
+    }
+
+    /// The `wanted` healthiest of `replicas`, in their order. A damaged replica comes before one that is out of sync, because it has the
+    /// newest records.
+    fn healthiest(&self, partition: i32, mut replicas: Vec<i32>, wanted: usize) -> Vec<i32> {
+        let mut best = replicas.clone();
+        best.sort_by_key(|id| {
+            (self.out_of_sync.contains(&(partition, *id)), self.damaged.contains(&(partition, *id)))
+        });
+        best.truncate(wanted);
+
+        replicas.retain(|id| best.contains(id));
+        replicas
+    }
+}
+
 /// Returns the new replicas of each partition. Replicas on one of `brokers` stay, as far as `factor` allows. The others are placed on the
 /// brokers with the fewest replicas of the topic, in racks and on nodes without a replica first.
 /// Without `factor` each partition keeps its number.
@@ -50,6 +102,16 @@ pub fn place(
     brokers: &[Candidate],
     factor: Option<usize>,
 ) -> Result<BTreeMap<i32, Vec<i32>>, String> {
+    place_keeping_healthy(current, brokers, factor, &Unhealthy::default())
+}
+
+/// As [`place`]. If a partition gets fewer replicas, it loses its `unhealthy` ones first.
+pub fn place_keeping_healthy(
+    current: &BTreeMap<i32, Vec<i32>>,
+    brokers: &[Candidate],
+    factor: Option<usize>,
+    unhealthy: &Unhealthy,
+) -> Result<BTreeMap<i32, Vec<i32>>, String> {
     let is_candidate = |id: &i32| brokers.iter().any(|broker| broker.id == *id);
     let mut placed: BTreeMap<i32, Vec<i32>> = BTreeMap::new();
     for (partition, replicas) in current {
@@ -57,7 +119,8 @@ pub fn place(
         if wanted > brokers.len() {
             return Err(format!("{wanted} replicas need {wanted} brokers, and there are {}", brokers.len()));
         }
-        placed.insert(*partition, replicas.iter().copied().filter(is_candidate).take(wanted).collect());
+        let on_candidates = replicas.iter().copied().filter(is_candidate).collect();
+        placed.insert(*partition, unhealthy.healthiest(*partition, on_candidates, wanted));
     }
     let partitions: Vec<i32> = placed.keys().copied().collect();
     for partition in partitions {
@@ -139,6 +202,16 @@ mod tests {
         assert!(after[&0].contains(&1) && after[&1].contains(&2) && after[&2][0] == 1);
         let leads = |id: i32| after.values().filter(|replicas| replicas[0] == id).count();
         assert!((1..=3).all(|id| leads(id) <= 2), "{after:?}");
+    }
+
+    #[test]
+    fn fewer_replicas_lose_those_that_are_out_of_sync_and_then_the_damaged_ones() {
+        let current = replicas(&[&[1, 2, 3]]);
+        let unhealthy = Unhealthy { out_of_sync: [(0, 2)].into(), damaged: [(0, 1)].into() };
+        let kept =
+            |factor| place_keeping_healthy(&current, &brokers(&[None; 3]), Some(factor), &unhealthy).unwrap();
+        assert_eq!(kept(2), replicas(&[&[1, 3]]));
+        assert_eq!(kept(1), replicas(&[&[3]]));
     }
 
     #[test]

@@ -78,6 +78,9 @@ pub const LINK: Report<LinkReport> = Report::new("ketcd.link.");
 pub const LOGS: Report<Vec<RestoredLog>> = Report::new("ketcd.logs.");
 /// The response to the [`HolesQuestion`] in the argument; `None` while that log is not open. Earlier versions lack this entry.
 pub const HOLES: Report<Option<ReplicaHoles>> = Report::new("ketcd.holes.");
+/// The broker's replicas that are known to be damaged. As an entry of a topic, it lists that topic's damaged replicas on all brokers. Earlier
+/// versions lack this entry.
+pub const DAMAGED: Report<Vec<DamagedReplica>> = Report::new("ketcd.damaged");
 /// What an operator can give up on the broker, with [`UNREADABLE_TAG`]. Earlier versions lack this entry.
 pub const LOSSES: Report<Vec<LostRange>> = Report::new("ketcd.losses");
 /// The last removals of records from the partition whose name is the argument. Earlier versions lack this entry.
@@ -178,6 +181,16 @@ impl ReplicaHoles {
             .iter()
             .any(|hole| hole.start == offsets.start || (hole.start < offsets.end && offsets.start < hole.end))
     }
+}
+
+/// A replica with records that it is known not to serve.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DamagedReplica {
+    pub broker: BrokerId,
+    pub topic_id: TopicId,
+    pub partition: i32,
+    /// The offsets of these records, in order.
+    pub holes: Vec<Range<i64>>,
 }
 
 /// Offsets of a partition with lost or damaged records; none if their number is unknown.

@@ -107,9 +107,9 @@ enumeration! {
         ///
         /// Repair: [Repair the network](failures.md#broken-links), or drain this broker.
         LeaderCutOff => "leader_cut_off",
-        /// Elections wait until registered replicas say how complete their logs are.
+        /// Elections wait for replicas that are offline, or that have not said yet how complete their logs are.
         ///
-        /// Repair: Wait for the broker that the message names, or [elect without it](failures.md#a-partition-has-no-leader).
+        /// Repair: Start or wait for the brokers that the message names, or [elect without them](failures.md#a-partition-has-no-leader).
         LogsNotCompared => "logs_not_compared",
         /// Logs cannot be opened although their directories work.
         ///

@@ -1,6 +1,6 @@
 //! Elections that an operator requests (ElectLeaders, KIP-460).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,9 +9,10 @@ use ketcd_base::warn;
 use super::Admin;
 use super::reassignments::find_partition;
 use crate::broker::context::partitions::PartitionId;
-use crate::broker::election::by_logs;
+use crate::broker::election::{by_logs, damaged};
 use crate::broker::errors::ApiError;
-use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaEntry};
+use crate::client::reports::DamagedReplica;
+use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaEntry, TopicImage};
 use crate::metadata::txn::partition_ref::PartitionRef;
 use crate::metadata::txn::partitions::{PartitionChange, Precondition};
 use crate::protocol::error::ErrorCode;
@@ -26,7 +27,7 @@ use crate::types::{BrokerId, words};
 /// Kind of a requested election.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ElectionKind {
-    /// Elect the preferred replica, if it is in sync.
+    /// Elect the preferred replica, if it is in sync and has no damage of its own.
     Preferred,
     /// Elect the live replica with the most complete log for a partition without a leader: records may be lost.
     Unclean,
@@ -50,12 +51,15 @@ impl Admin {
         who: &str,
     ) -> Vec<Result<(), ApiError>> {
         let image = self.cx.image();
-        let logs = match kind {
-            ElectionKind::Preferred => BTreeMap::new(),
-            ElectionKind::Unclean => self.logs_to_compare(&image, requests).await,
+        let (skipped, logs) = match kind {
+            ElectionKind::Preferred => (self.with_damaged_preferred(requests).await, BTreeMap::new()),
+            ElectionKind::Unclean => (BTreeSet::new(), self.logs_to_compare(&image, requests).await),
         };
 
         let decide = |image: &ClusterImage, request: &ElectionRequest| {
+            if skipped.contains(request) {
+                return Err(preferred_is_damaged());
+            }
             self.decide_election(image, kind, request, &logs).map(Some)
         };
         let outcomes = self.change_partitions(requests, timeout, decide).await;
@@ -81,6 +85,25 @@ impl Admin {
         }
 
         outcomes.into_iter().map(|outcome| outcome.map(drop)).collect()
+    }
+
+    /// The requests whose preferred replica has damaged records that the leader can serve.
+    pub async fn with_damaged_preferred(&self, requests: &[ElectionRequest]) -> BTreeSet<ElectionRequest> {
+        let image = self.cx.image();
+        let id_of = |request: &ElectionRequest| Some((image.topic(&request.topic)?.id, request.partition));
+
+        let partitions = requests.iter().filter_map(id_of).collect();
+        let skipped = damaged::with_damaged_preferred(&self.restore.peers, &image, partitions).await;
+        requests
+            .iter()
+            .filter(|request| id_of(request).is_some_and(|id| skipped.contains(&id)))
+            .cloned()
+            .collect()
+    }
+
+    /// The damaged replicas of a topic, as its brokers report them now.
+    pub async fn damaged_replicas(&self, topic: &TopicImage) -> Vec<DamagedReplica> {
+        damaged::of_topic(&self.restore.peers, topic).await
     }
 
     /// What the brokers report now about the requested partitions that have no leader.
@@ -150,6 +173,12 @@ pub fn is_not_needed(image: &ClusterImage, kind: ElectionKind, state: &Partition
 
 fn not_needed() -> ApiError {
     ErrorCode::ElectionNotNeeded.into()
+}
+
+fn preferred_is_damaged() -> ApiError {
+    let message =
+        "the preferred replica has damaged records: wait until `ketcd cluster health` no longer reports them";
+    ApiError::new(ErrorCode::PreferredLeaderNotAvailable, message)
 }
 
 /// Kafka has other words for this than in a reassignment.

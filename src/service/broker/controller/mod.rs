@@ -6,6 +6,7 @@
 
 pub mod balance;
 pub(super) mod locations;
+mod log_checks;
 pub mod rebalance_preview;
 mod replacement;
 mod space;
@@ -18,6 +19,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::context::BrokerContext;
 use super::context::image_updates::ImageUpdates;
+use super::election::damaged;
+use super::peers::Peers;
+use super::replicas::Replicas;
 use crate::controller::plan::{self, ELECTIONS_MAX, Task, TaskKind};
 use crate::metadata::PartitionOutcome;
 use crate::metadata::image::{ClusterImage, SelectedTopics};
@@ -37,13 +41,17 @@ const BACK_OFF_MS: u64 = 500;
 const INACTIVE_RETRY: Duration = Duration::from_secs(1);
 
 /// Runs the controller until `stop`.
-pub async fn run(cx: Arc<BrokerContext>, stop: CancellationToken) {
-    let mut images = ImageUpdates::new(&cx, stop);
+pub async fn run(peers: Arc<Peers>, replicas: Arc<Replicas>, stop: CancellationToken) {
+    tokio::join!(follow_plans(&peers, stop.clone()), log_checks::run(Arc::clone(&peers), replicas, stop));
+}
+
+async fn follow_plans(peers: &Peers, stop: CancellationToken) {
+    let mut images = ImageUpdates::new(&peers.cx, stop);
     let mut unsettled = SelectedTopics::new(|_, topic| plan::is_unsettled(topic));
     let mut balance_at = None;
     let mut pause = None;
     while let Some(image) = images.next(pause).await {
-        pause = round(&cx, &image, &mut unsettled, &mut balance_at).await;
+        pause = round(peers, &image, &mut unsettled, &mut balance_at).await;
         images.rest(PACE).await;
     }
 }
@@ -51,18 +59,18 @@ pub async fn run(cx: Arc<BrokerContext>, stop: CancellationToken) {
 /// Carries out the changes that are due in `image`. Returns when to check again even if no new image arrives. `balance_at`: when to check
 /// the balance of the leaders next; `None` if this broker was not the controller.
 async fn round(
-    cx: &BrokerContext,
+    peers: &Peers,
     image: &Arc<ClusterImage>,
     unsettled: &mut SelectedTopics,
     balance_at: &mut Option<Duration>,
 ) -> Option<Duration> {
-    // A broker that is fenced or cannot reach etcd stops acting immediately.
-    let precondition = cx.is_acting_controller().then(|| plan::precondition(image, cx.replica_entry()));
-    let Some(precondition) = precondition.flatten() else {
-        *balance_at = None;
-        // This broker is fenced or cannot reach etcd. No new image announces the end of that state, so it is polled.
-        let elected = image.controller.is_some_and(|(controller, _)| controller == cx.id());
-        return elected.then_some(INACTIVE_RETRY);
+    let cx = &*peers.cx;
+    let precondition = match precondition(cx, image) {
+        Ok(precondition) => precondition,
+        Err(retry) => {
+            *balance_at = None;
+            return retry;
+        }
     };
     let keys = &cx.broker_config().replication;
     let interval = keys.leader_imbalance_check_interval;
@@ -73,7 +81,8 @@ async fn round(
         *due = now.saturating_add(interval);
     }
     let planned = if balance {
-        plan::plan(image, image.topics.values(), true)
+        let planned = plan::plan(image, image.topics.values(), true);
+        without_damaged_preferred(peers, image, planned).await
     } else {
         plan::plan(image, unsettled.of(image), false)
     };
@@ -87,6 +96,30 @@ async fn round(
         *due = now;
     }
     keys.auto_leader_rebalance.then_some(due.saturating_sub(now))
+}
+
+/// Leaves out the elections of preferred replicas that are damaged.
+async fn without_damaged_preferred(peers: &Peers, image: &ClusterImage, mut tasks: Vec<Task>) -> Vec<Task> {
+    let elections = tasks.iter().filter(|task| task.kind == TaskKind::PreferLeader);
+    let partitions = elections.map(|task| (task.topic, task.partition)).collect();
+    let skipped = damaged::with_damaged_preferred(peers, image, partitions).await;
+
+    tasks.retain(|task| {
+        task.kind != TaskKind::PreferLeader || !skipped.contains(&(task.topic, task.partition))
+    });
+    tasks
+}
+
+/// The compare that proves that this broker is the controller. If it may not act as one, the error says when to check again even if no
+/// new image arrives.
+fn precondition(cx: &BrokerContext, image: &ClusterImage) -> Result<Precondition, Option<Duration>> {
+    // A broker that is fenced or cannot reach etcd stops acting immediately.
+    let precondition = cx.is_acting_controller().then(|| plan::precondition(image, cx.replica_entry()));
+    precondition.flatten().ok_or_else(|| {
+        // No new image announces the end of that state, so it is polled.
+        let elected = image.controller.is_some_and(|(controller, _)| controller == cx.id());
+        elected.then_some(INACTIVE_RETRY)
+    })
 }
 
 /// The changes that are due and possible, at most one for each partition.

@@ -1,7 +1,7 @@
-//! Elections whose winner may lack records: unclean ones, and those after a power failure of all replicas (rule U1).
+//! Elections whose winner may lack records: unclean ones, and those after all eligible replicas have lost power or their files (rule U1).
 //!
-//! The candidate asks the registered replicas how far their logs reach, and sends its ballot for the most complete one. This has a task of its
-//! own, because a replica may take minutes to recover its log.
+//! The candidate waits for the replicas that are offline, asks all how far their logs reach, and sends its ballot for the most complete one.
+//! This has a task of its own, because a replica may take minutes to start and to recover its log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,12 +11,13 @@ use futures_util::future::join_all;
 use ketcd_base::debug;
 use tokio_util::sync::CancellationToken;
 
+use super::waiting::Waiting;
 use super::{Elections, report_outcomes};
 use crate::broker::context::BrokerContext;
 use crate::broker::context::health::LASTING;
 use crate::broker::context::partitions::PartitionId;
 use crate::broker::peers::{Peers, ReadReport};
-use crate::client::reports::{LOGS, Message, Problem, ProblemKind, RestoredLog};
+use crate::client::reports::{LOGS, ProblemKind, RestoredLog};
 use crate::log::{Extent, Unusable};
 use crate::metadata::image::ClusterImage;
 use crate::replication::election::{self, Ballot};
@@ -26,6 +27,8 @@ use crate::types::{BrokerId, LeaderEpoch, Offset};
 
 /// Pause between two rounds while partitions wait.
 const PACE: Duration = Duration::from_millis(200);
+/// Pause between two rounds while all partitions wait for offline brokers, which may last for days.
+const OFFLINE_PACE: Duration = Duration::from_secs(1);
 /// The name of an entry lists the partitions, and has at most 32 KiB.
 const PARTITIONS_IN_REQUEST: usize = 500;
 
@@ -34,43 +37,57 @@ pub async fn run(elections: Arc<Elections>, stop: CancellationToken) {
     let mut added = elections.to_compare.subscribe();
     let rounds = async {
         while added.wait_for(|partitions| !partitions.is_empty()).await.is_ok() {
-            let since = elections.cx.clock.elapsed();
+            let mut waiting_since = BTreeMap::new();
             while !elections.to_compare.borrow().is_empty() {
-                elect(&elections, since).await;
-                tokio::time::sleep(PACE).await;
+                let pause = elect(&elections, &mut waiting_since).await;
+                tokio::time::sleep(pause).await;
             }
         }
     };
     stop.run_until_cancelled(rounds).await;
 }
 
-/// Sends the ballots for which all registered replicas have reported.
-async fn elect(elections: &Elections, since: Duration) {
+/// Sends the ballots that wait for no replica any more. Returns the pause before the next round.
+async fn elect(elections: &Elections, waiting_since: &mut BTreeMap<PartitionId, Duration>) -> Duration {
     let cx = &elections.cx;
     let image = cx.image();
     let ballots = due_ballots(elections, &image);
-    let mut logs = collect(cx, &elections.peers, &image, ballots.keys().copied()).await;
+    waiting_since.retain(|partition, _| ballots.contains_key(partition));
 
-    let mut ready = Vec::new();
-    let mut waiting = Vec::new();
+    let now = cx.clock.elapsed();
+    let mut waiting = Waiting::default();
+    let mut comparable = BTreeMap::new();
     for (partition, ballot) in ballots {
+        let waited = now.saturating_sub(*waiting_since.entry(partition).or_insert(now));
+        let offline = ballot.awaited_brokers(&image, waited);
+        if offline.is_empty() {
+            comparable.insert(partition, (ballot, waited));
+        } else {
+            waiting.add_offline(partition, offline, ballot.offline_wait);
+        }
+    }
+    let pause = if comparable.is_empty() { OFFLINE_PACE } else { PACE };
+
+    let mut logs = collect(cx, &elections.peers, &image, comparable.keys().copied()).await;
+    let mut ready = Vec::new();
+    for (partition, (ballot, waited)) in comparable {
         let logs = logs.remove(&partition).unwrap_or_default();
-        let missing = ballot.compared_replicas(&image).find(|id| !logs.contains_key(id));
-        match missing {
-            Some(broker) => waiting.push((partition, broker)),
+        let silent = ballot.compared_replicas(&image).find(|id| !logs.contains_key(id));
+        match silent {
+            Some(broker) if waited >= LASTING => waiting.add_silent(partition, broker),
+            Some(_) => {}
             None => ready.push(ballot.for_most_complete_log(&image, &logs)),
         }
     }
-
-    let now = cx.clock.elapsed();
-    let lasting = if now >= since + LASTING { problem(&image, &waiting) } else { None };
-    cx.health.set(ProblemKind::LogsNotCompared, lasting);
+    cx.health.set(ProblemKind::LogsNotCompared, waiting.problem(&image));
 
     if !ready.is_empty() && elections.may_campaign() {
+        let sent_at = cx.clock.elapsed();
         let changes = ready.iter().map(|ballot| ballot.change.clone()).collect();
         let outcomes = cx.metadata.change_partitions(changes).await;
-        report_outcomes(cx, &ready, &outcomes, cx.clock.elapsed().saturating_sub(now));
+        report_outcomes(cx, &ready, &outcomes, cx.clock.elapsed().saturating_sub(sent_at));
     }
+    pause
 }
 
 /// This broker's ballots in `image`. Forgets the partitions that need no comparison any more.
@@ -88,19 +105,6 @@ fn due_ballots(elections: &Elections, image: &ClusterImage) -> BTreeMap<Partitio
         partitions.retain(|partition| ballots.contains_key(partition));
     });
     ballots
-}
-
-fn problem(image: &ClusterImage, waiting: &[(PartitionId, BrokerId)]) -> Option<Problem> {
-    let ((topic, index), broker) = waiting.first()?;
-    let topic = &image.topics.get(topic)?.name;
-
-    let problem = Message {
-        fact: &format!("broker {broker} still recovers its log of {topic}-{index}, or does not respond"),
-        consequence: "elections wait until the logs of the replicas are compared",
-        repair: &format!("wait for it. To go on without its records, run `ketcd cluster elect {topic} --partition {index} --unclean`"),
-    }
-    .of(ProblemKind::LogsNotCompared, waiting.len());
-    Some(problem)
 }
 
 /// Asks the registered replicas of `partitions` for their logs. A broker that cannot tell now is missing in the result.
@@ -184,7 +188,10 @@ fn log_for_election(partition: &Arc<Partition>) -> Option<ComparedLog> {
     match (partition.offline_state(), partition.log().damage()) {
         (None, _) => compared_log(partition),
         // After a power failure, each replica may lack the end of its log. It goes on with the rest in a moment.
-        (Some((OfflineReason::Damaged, _)), None | Some(Unusable::EndMissing { .. })) => None,
+        (
+            Some((OfflineReason::Damaged | OfflineReason::Shortened, _)),
+            None | Some(Unusable::EndMissing { .. }),
+        ) => None,
         (Some(_), _) => Some(ComparedLog::OFFLINE),
     }
 }

@@ -9,10 +9,12 @@
 pub mod after_restore;
 pub mod by_logs;
 pub mod controlled_shutdown;
+pub mod damaged;
 pub mod drain;
 pub mod failure_detector;
 mod leaderless;
 pub mod suspected;
+mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

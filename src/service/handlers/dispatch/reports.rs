@@ -4,11 +4,11 @@ use std::sync::LazyLock;
 
 use serde::Serialize;
 
-use crate::broker::election::by_logs;
+use crate::broker::election::{by_logs, damaged};
 use crate::broker::{Broker, links};
 use crate::client::reports::{
-    DELETED_TOPICS, HOLES, LINK, LOGS, LOSSES, NODES, PROBLEMS, REMOVALS, RESTORED_LOGS, RESTORED_REPLICAS,
-    Report, STATUS, STRAYS, WARNINGS,
+    DAMAGED, DELETED_TOPICS, HOLES, LINK, LOGS, LOSSES, NODES, PROBLEMS, REMOVALS, RESTORED_LOGS,
+    RESTORED_REPLICAS, Report, STATUS, STRAYS, WARNINGS,
 };
 use crate::config::key::Kind;
 use crate::config::{ConfigRow, ConfigSource};
@@ -53,6 +53,11 @@ pub static BROKER_REPORTS: LazyLock<Vec<BrokerReport>> = LazyLock::new(|| {
             LOSSES,
             |broker| broker.replicas.report_losses(),
             "Records that this broker has lost, or leads with damage, as JSON; not a setting",
+        ),
+        BrokerReport::new(
+            DAMAGED,
+            |broker| damaged::own(&broker.cx),
+            "Replicas on this broker that are known to have damaged records, as JSON; not a setting",
         ),
         BrokerReport::new(
             DELETED_TOPICS,

@@ -3,10 +3,12 @@
 //! A ballot is computed from one image, and its transaction compares every key that it relies on: the first valid ballot that etcd
 //! commits wins.
 
+pub mod last_copy;
 #[cfg(test)]
 mod tests;
 
 use std::cmp::Reverse;
+use std::time::Duration;
 
 use super::restored::ComparedLogs;
 use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaData, ReplicaEntry};
@@ -20,6 +22,10 @@ use crate::metadata::txn::partition_ref::PartitionRef;
 
 /// The end of the reason for a hand-over under rule L15. The successor reads it, so it must stay the same in later versions.
 const CUT_OFF: &str = " reaches too few replicas";
+
+/// After a power failure, an election waits this long for offline replicas outside of the ISR and the ELR (rule U1). The candidate lacks at
+/// most the records that it had not synced, so the partition should not stay offline for a broker that never returns.
+pub const WAIT_AFTER_POWER_FAILURE: Duration = Duration::from_secs(5 * 60);
 
 /// Why a candidate may become leader (rule U1), best first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,12 +58,26 @@ pub struct Ballot {
     pub reason: ElectionReason,
     /// The number of candidates with a higher priority: they try first.
     pub rank: usize,
+    /// How long the comparison of the logs waits for replicas whose brokers are offline; `None` means without a limit.
+    pub offline_wait: Option<Duration>,
 }
 
 impl Ballot {
     /// Whether its winner may lack acknowledged records. Such a ballot is sent only [for the most complete log](Ballot::for_most_complete_log).
     pub fn may_lose_records(&self) -> bool {
         self.reason >= ElectionReason::LastKnownLeader
+    }
+
+    /// The offline brokers for whose replicas the election still waits, after it has `waited` this long. A broker that is shutting down
+    /// counts as offline: its log may be the most complete, and it cannot be elected.
+    pub fn awaited_brokers(&self, image: &ClusterImage, waited: Duration) -> Vec<BrokerId> {
+        let ignores_offline = mutated(Mutation::U1OfflineNotAwaited) || mutated(Mutation::U1UnknownIgnored);
+        if ignores_offline || self.offline_wait.is_some_and(|limit| waited >= limit) {
+            return Vec::new();
+        }
+
+        let is_offline = |id: &BrokerId| image.brokers.get(id).is_none_or(|live| live.stopping);
+        self.change.value.value.replicas.iter().copied().filter(is_offline).collect()
     }
 
     /// The replicas whose logs are compared: the registered ones.
@@ -154,7 +174,18 @@ pub fn ballot(at: PartitionRef<'_>, me: ReplicaEntry, rules: ElectionRules) -> O
         }
         value.why = why;
     })?;
-    Some(Ballot { change, reason, rank })
+    Some(Ballot { change, reason, rank, offline_wait: offline_wait(state, reason, rules) })
+}
+
+/// The value of [`Ballot::offline_wait`].
+fn offline_wait(state: &PartitionImage, reason: ElectionReason, rules: ElectionRules) -> Option<Duration> {
+    if reason != ElectionReason::LastKnownLeader || rules.unclean {
+        return Some(Duration::ZERO);
+    }
+
+    // A power failure leaves the entries in the record. A replica that has lost its files removes them (see `last_copy`).
+    let has_entries = !state.isr.is_empty() || !state.elr.is_empty();
+    has_entries.then_some(WAIT_AFTER_POWER_FAILURE)
 }
 
 /// A member whose broker is not registered leaves the ISR, as Kafka's controller removes a fenced broker. It joins the ELR if the remaining

@@ -215,6 +215,33 @@ fn last_known_leader_is_elected_if_all_members_may_have_lost_data() {
     assert_eq!((world.state().recovering, world.state().isr.as_slice()), (true, &[world.me(1)][..]));
 }
 
+#[test]
+fn election_after_a_power_failure_waits_five_minutes_for_offline_and_stopping_replicas() {
+    let mut world = World::with(&[1, 2, 3, 4], |state| state.isr.truncate(1));
+    world.leaves(2);
+    world.flags(3, false, true);
+    world.restarts(1, false);
+
+    let ballot = world.ballot(1, 1).unwrap();
+    assert_eq!(ballot.awaited_brokers(&world.image, Duration::from_secs(299)), [id(2), id(3)]);
+    assert_eq!(ballot.awaited_brokers(&world.image, Duration::from_secs(300)), []);
+}
+
+#[test]
+fn unclean_election_waits_for_no_offline_replica() {
+    let mut world = World::with(&[1, 2, 3], |state| {
+        state.leader = None;
+        state.isr.clear();
+        state.last_known_leader = Some(id(1));
+    });
+    world.leaves(3);
+
+    for broker in [1, 2] {
+        let ballot = world.ballot_of(world.me(broker), 1, true).unwrap();
+        assert_eq!(ballot.awaited_brokers(&world.image, Duration::ZERO), []);
+    }
+}
+
 /// A restored etcd has no key that shows when a broker lost data, but the entries say so.
 #[test]
 fn last_known_leader_is_elected_although_a_restored_etcd_knows_no_loss_of_the_others() {

@@ -130,7 +130,7 @@ impl Partition {
         }
     }
 
-    fn note_recovered(&self, end: Offset) {
+    pub(super) fn note_recovered(&self, end: Offset) {
         self.correct_lost(|lost| {
             if lost.is_empty() {
                 return Some(lost);

@@ -288,6 +288,19 @@ impl Partition {
         }
     }
 
+    /// Reports the part of the lost end that the winner of the `election` lacked too, and of which the winner may know nothing. To be called
+    /// for a follower in the ISR, because only that has all records that the winner had.
+    pub(super) fn report_unrepaired_loss(&self, election: LeaderEpoch) {
+        if self.lost().is_none() {
+            return;
+        }
+
+        self.forget_repaired_loss(Some(election));
+        let before_election = self.log.end_offset_for_epoch(LeaderEpoch(election.get() - 1));
+        self.note_recovered(before_election.map_or_else(|| self.log.log_end_offset(), |(_, end)| end));
+        self.report_loss();
+    }
+
     /// To be called when the replica begins to lead: from now on, consumers do not get the lost records.
     pub(super) fn report_loss(&self) {
         if self.losses.read(self.id(), |losses| losses.may_be_short || losses.unreported.is_some()) {

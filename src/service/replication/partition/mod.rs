@@ -35,7 +35,6 @@ use super::fetch_waiter::{FetchWaiter, FetchWaiters, PartitionKey};
 use super::follower::EpochLog;
 use super::isr_checks::IsrCheckQueue;
 use super::leader::{HandOver, Leader, UnsettledChange};
-use super::offline::OfflineReason;
 use super::traffic::Traffic;
 use crate::log::{AppendInfo, Log};
 use crate::tier::log_backup::LogRestore;
@@ -205,7 +204,7 @@ impl Partition {
             log.on_damage(move || {
                 if let Some(partition) = partition.upgrade() {
                     // The broker task that takes the replica offline also repairs the log.
-                    drop(partition.take_offline(OfflineReason::Damaged));
+                    drop(partition.take_offline(partition.kind_of_damage()));
                 }
             });
             Self {

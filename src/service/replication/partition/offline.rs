@@ -56,6 +56,17 @@ impl Partition {
         stages
     }
 
+    /// Why the replica must go offline after the opening of its log has found damage.
+    pub(super) fn kind_of_damage(&self) -> OfflineReason {
+        if self.log.lacks_directory() {
+            OfflineReason::Gone
+        } else if self.log.lacks_end() {
+            OfflineReason::Shortened
+        } else {
+            OfflineReason::Damaged
+        }
+    }
+
     /// Why this replica is offline; `None` if it is online.
     pub fn offline_state(&self) -> Option<(OfflineReason, Stage)> {
         let assigned = self.assigned.read();

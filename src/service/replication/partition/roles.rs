@@ -116,6 +116,14 @@ impl Partition {
         assigned.unclean_epoch = partition.unclean_epoch;
         assigned.reelected_epoch = partition.reelected_epoch;
         assigned.in_sync = partition.isr.iter().any(|entry| entry.id == me.id);
+        if let Some(election) = partition.unclean_epoch
+            && assigned.in_sync
+            && partition
+                .leader
+                .is_some_and(|leader| leader.id != me.id && applied.image.is_registered(leader))
+        {
+            self.report_unrepaired_loss(election);
+        }
 
         let leads_alone = single && matches!(role, Role::Leader { .. });
         let is_same_role = assigned.role == role && self.active.lock().is_single() == leads_alone;

@@ -4,16 +4,22 @@
 //! the old assignment; the new replicas catch up and the leader adds them to the ISR; then one change removes all replicas outside of
 //! the target. No step here adds to the ISR. Kafka removes in-sync replicas even if fewer than `min.insync.replicas` remain. Here
 //! that change is refused, because acknowledged records could be left with too few copies (rules U2, U4).
+//!
+//! A reassignment that leaves fewer copies needs more: all remaining replicas must be in sync, and one of them must pass a [`LogCheck`].
 
+mod log_check;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use crate::metadata::image::{PartitionImage, ReplicaData, ReplicaEntry};
 use crate::metadata::txn::partitions::{PartitionChange, Precondition};
 use crate::types::BrokerId;
+use crate::types::mutation::{Mutation, mutated};
 
+pub use self::log_check::{LogCheck, Question};
 use super::{election, members};
 use crate::metadata::txn::partition_ref::PartitionRef;
 
@@ -26,7 +32,7 @@ pub enum ReassignmentError {
     /// There is nothing to cancel.
     #[error("No partition reassignment is in progress.")]
     NotInProgress,
-    /// Replicas that are being added are not in the ISR yet.
+    /// Replicas that are being added, or that remain of fewer copies, are not in the ISR yet.
     #[error("replicas {missing:?} are not in sync yet")]
     CatchingUp {
         /// Those replicas.
@@ -44,11 +50,25 @@ pub enum ReassignmentError {
     /// The leader would be removed, and no remaining replica can take over now.
     #[error("no remaining replica is in sync, online and recovered to become the leader")]
     NoLeader,
+    /// Fewer copies remain, and only a [`LogCheck`] is missing.
+    #[error("no remaining replica has shown yet that it can read all records")]
+    NotChecked,
 }
 
 /// Whether the partition is being reassigned.
 pub fn in_progress(state: &PartitionImage) -> bool {
     !state.adding.is_empty() || !state.removing.is_empty()
+}
+
+/// What the completion of a reassignment means for the copies of the records.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Copies {
+    /// At least as many in-sync replicas remain as there were without the added ones.
+    AsMany,
+    /// Fewer remain, and none of them has passed a [`LogCheck`].
+    FewerUnchecked,
+    /// Fewer remain, and one of them has passed it.
+    FewerChecked,
 }
 
 /// The new state of a partition while it is built, and the compares that it needs.
@@ -124,13 +144,17 @@ impl<'i> Draft<'i> {
     }
 
     /// Completes the reassignment if the new replicas and enough of the remaining ones are in sync.
-    fn complete(&mut self) -> Result<(), ReassignmentError> {
+    fn complete(&mut self, copies: Copies) -> Result<(), ReassignmentError> {
         let in_sync = |id: &BrokerId| {
             let mut entries = self.state.isr.iter().filter(|entry| entry.id == *id);
             entries.any(|entry| self.at.image.replica_data(*entry) == ReplicaData::Intact)
         };
-        let missing: Vec<i32> =
-            self.state.adding.iter().filter(|id| !in_sync(id)).map(|id| id.get()).collect();
+        let needs_all = copies != Copies::AsMany && !mutated(Mutation::U4KeepsOutOfSync);
+        let is_needed = |id: &&BrokerId| {
+            self.state.adding.contains(id) || (needs_all && !self.state.removing.contains(id))
+        };
+        let needed = self.state.replicas.iter().filter(is_needed);
+        let missing: Vec<i32> = needed.filter(|id| !in_sync(id)).map(|id| id.get()).collect();
         if !missing.is_empty() {
             return Err(ReassignmentError::CatchingUp { missing });
         }
@@ -143,6 +167,10 @@ impl<'i> Draft<'i> {
         let required = members::effective_min_isr(self.min_insync_replicas, replicas);
         if stay < required {
             return Err(ReassignmentError::TooFewInSync { stay, required });
+        }
+
+        if copies == Copies::FewerUnchecked && !mutated(Mutation::U4KeepsUnchecked) {
+            return Err(ReassignmentError::NotChecked);
         }
 
         self.remove(&leaving)?;
@@ -168,7 +196,7 @@ impl<'i> Draft<'i> {
 }
 
 /// Begins a reassignment to `target` (in order of preference, without duplicates, not empty), and completes it immediately if no replica
-/// has to catch up. A reassignment in progress is redirected: replicas that it added and that are not in `target` are removed first.
+/// has to catch up or to check its log. A reassignment in progress is redirected: replicas that it added and that are not in `target` are removed first.
 /// `Ok(None)`: the partition has this assignment already.
 pub fn begin(
     at: PartitionRef<'_>,
@@ -188,8 +216,14 @@ pub fn begin(
     draft.state.adding = target.iter().copied().filter(|id| !origin.contains(id)).collect();
     draft.state.removing = origin.into_iter().filter(|id| !target.contains(id)).collect();
     draft.state.replicas = target.iter().chain(&draft.state.removing).copied().collect();
+
+    let is_removed_copy = |entry: &&ReplicaEntry| {
+        draft.state.removing.contains(&entry.id) && at.image.replica_data(**entry) != ReplicaData::MaybeLost
+    };
+    let leaves_fewer = draft.state.isr.iter().filter(is_removed_copy).count() > draft.state.adding.len();
     // If it cannot complete yet, the controller completes it later.
-    draft.complete().ok();
+    draft.complete(if leaves_fewer { Copies::FewerUnchecked } else { Copies::AsMany }).ok();
+
     let target: Vec<i32> = target.iter().map(|id| id.get()).collect();
     Ok(draft.into_change(None, format!("reassignment to {target:?} requested")))
 }
@@ -212,17 +246,31 @@ pub fn cancel(
     Ok(draft.into_change(None, "reassignment cancelled".to_owned()))
 }
 
-/// As controller: completes a reassignment whose new replicas have caught up.
+/// As controller: completes a reassignment whose new replicas have caught up. After [`ReassignmentError::NotChecked`], the controller runs
+/// a [`LogCheck`], which completes it.
 pub fn complete(
     at: PartitionRef<'_>,
     min_insync_replicas: usize,
     sender: Precondition,
 ) -> Result<Option<PartitionChange>, ReassignmentError> {
+    let (_, state) = at.found().ok_or(ReassignmentError::NoPartition)?;
+    // Unlike `begin`, this also counts the replicas that are out of sync. Otherwise a good copy would be removed while its broker restarts.
+    let copies =
+        if state.removing.len() > state.adding.len() { Copies::FewerUnchecked } else { Copies::AsMany };
+    complete_with(at, min_insync_replicas, sender, copies)
+}
+
+fn complete_with(
+    at: PartitionRef<'_>,
+    min_insync_replicas: usize,
+    sender: Precondition,
+    copies: Copies,
+) -> Result<Option<PartitionChange>, ReassignmentError> {
     let mut draft = Draft::new(at, min_insync_replicas)?;
     if !in_progress(&draft.state) {
         return Err(ReassignmentError::NotInProgress);
     }
-    draft.complete()?;
+    draft.complete(copies)?;
     Ok(draft.into_change(Some(sender), "controller: reassignment complete".to_owned()))
 }
 
@@ -261,6 +309,32 @@ pub fn tidy_elr(
         value.elr = elr;
         value.why = why.to_owned();
     })
+}
+
+/// The offsets that the replicas of a partition are known not to serve, by broker and in order.
+pub type KnownHoles = BTreeMap<BrokerId, Vec<Range<i64>>>;
+
+/// Whether the preferred replica has damaged records that the leader can serve. It must not be elected then: consumers would stop at them
+/// until it has handed over again (rule U4).
+pub fn is_preferred_damaged(state: &PartitionImage, holes: &KnownHoles) -> bool {
+    let holes_of = |id: Option<BrokerId>| id.and_then(|id| holes.get(&id)).map_or(&[][..], Vec::as_slice);
+    let of_leader = holes_of(state.leader.map(|leader| leader.id));
+    let of_preferred = holes_of(state.replicas.first().copied());
+    of_preferred.iter().any(|hole| !is_covered(hole, of_leader)) && !mutated(Mutation::U4PrefersDamaged)
+}
+
+/// Whether all `offsets` lie within `ranges`, which are sorted by their start.
+fn is_covered(offsets: &Range<i64>, ranges: &[Range<i64>]) -> bool {
+    let mut uncovered = offsets.start;
+    for range in ranges {
+        if range.start <= uncovered && uncovered <= range.end {
+            uncovered = range.end;
+            if uncovered >= offsets.end {
+                return true;
+            }
+        }
+    }
+    false
 }
 
 /// As controller or leader: transfers the leadership to the preferred replica (rule U4). `None`: it leads already, or cannot lead

@@ -4,8 +4,9 @@ use proptest::prelude::*;
 use uuid::Uuid;
 
 use super::*;
+use crate::client::reports::ReplicaHoles;
 use crate::metadata::image::{BrokerImage, ClusterImage, TopicImage};
-use crate::types::mutation::{Mutation, set_mutation};
+use crate::types::mutation::{Mutation, guarded, set_mutation};
 use crate::types::{BrokerEpoch, ControllerEpoch, LeaderEpoch, PartitionEpoch, TopicId, TopicName};
 
 const CONTROLS: Precondition = Precondition::ControllerCurrent { lease: 7, epoch: ControllerEpoch(9) };
@@ -127,9 +128,73 @@ fn reassignment_adds_replicas_waits_for_isr_then_removes_old_ones() {
     assert_eq!((done.leader, done.leader_epoch), (Some(entry(4)), LeaderEpoch(5)), "rule E1");
 }
 
+/// A check in which the first remaining replica has read its log without finding damage.
+fn passed_check(image: &ClusterImage) -> LogCheck {
+    let mut check = LogCheck::new(state(image));
+    let question = check.questions().remove(0);
+    check.note(&question, ReplicaHoles { with_files: 0..9, holes: Vec::new(), is_checked: true });
+    check
+}
+
 #[test]
-fn reassignment_without_new_replicas_completes_at_once() {
-    let start = image(partition(&[1, 2, 3], &[1, 2, 3]), &[1, 2, 3]);
+fn fewer_copies_wait_for_a_check_of_a_remaining_log() {
+    guarded(&[Mutation::U4KeepsUnchecked], || {
+        let start = image(partition(&[1, 2, 3], &[1, 2, 3]), &[1, 2, 3]);
+        let waiting = begun(&start, &[2, 1], 1);
+        let at = waiting.at(topic_id(), 0);
+        assert_eq!(complete(at, 1, CONTROLS), Err(ReassignmentError::NotChecked));
+        assert_eq!(LogCheck::new(state(&waiting)).complete(at, 1, CONTROLS), None);
+
+        let check = passed_check(&waiting);
+        assert_eq!(check.complete(at, 1, CONTROLS).unwrap().value.value.replicas, ids(&[2, 1]));
+        let redirected = begun(&waiting, &[3], 1);
+        assert_eq!(check.complete(redirected.at(topic_id(), 0), 1, CONTROLS), None, "3 has checked nothing");
+    });
+}
+
+#[test]
+fn fewer_copies_wait_until_all_remaining_replicas_are_in_sync() {
+    guarded(&[Mutation::U4KeepsOutOfSync], || {
+        // The leader may not have removed the dead broker 3 from the ISR yet.
+        for isr in [&[1, 2][..], &[1, 2, 3]] {
+            let waiting = begun(&image(partition(&[1, 2, 3], isr), &[1, 2]), &[1, 3], 1);
+            let at = waiting.at(topic_id(), 0);
+            assert_eq!(complete(at, 1, CONTROLS), Err(ReassignmentError::CatchingUp { missing: vec![3] }));
+            assert_eq!(passed_check(&waiting).complete(at, 1, CONTROLS), None);
+        }
+    });
+}
+
+#[test]
+fn waiting_reassignment_does_not_remove_a_good_copy_while_its_broker_restarts() {
+    let mut waiting = partition(&[1, 3, 2], &[1]);
+    waiting.removing = ids(&[2]);
+    let outcome = complete(image(waiting, &[1]).at(topic_id(), 0), 1, CONTROLS);
+    assert_eq!(outcome, Err(ReassignmentError::CatchingUp { missing: vec![3] }));
+}
+
+#[test]
+fn move_that_keeps_the_number_of_copies_does_not_wait_for_a_dead_replica() {
+    let start = image(partition(&[1, 2, 3], &[1, 2]), &[1, 2, 4]);
+    let caught_up = joined(&begun(&start, &[1, 4, 3], 1), 4);
+    let change = complete(caught_up.at(topic_id(), 0), 1, CONTROLS).unwrap().unwrap();
+    assert_eq!(change.value.value.replicas, ids(&[1, 4, 3]));
+}
+
+#[test]
+fn preferred_replica_is_damaged_only_by_holes_that_the_leader_lacks() {
+    let is_damaged = |preferred: &[(i64, i64)], leader: &[(i64, i64)]| {
+        let ranges = |holes: &[(i64, i64)]| holes.iter().map(|(start, end)| *start..*end).collect();
+        let holes = [(BrokerId(2), ranges(preferred)), (BrokerId(1), ranges(leader))].into();
+        is_preferred_damaged(&partition(&[2, 1], &[1, 2]), &holes)
+    };
+    assert!(is_damaged(&[(5, 6)], &[]) && is_damaged(&[(5, 5)], &[]) && is_damaged(&[(5, 9)], &[(5, 6)]));
+    assert!(!is_damaged(&[], &[(5, 6)]) && !is_damaged(&[(5, 6)], &[(5, 6)]));
+}
+
+#[test]
+fn reassignment_that_adds_and_removes_no_in_sync_copy_completes_at_once() {
+    let start = image(partition(&[1, 2, 3], &[1, 2]), &[1, 2]);
     let fewer = begun(&start, &[2, 1], 2);
     assert_eq!((&state(&fewer).replicas, &state(&fewer).isr), (&ids(&[2, 1]), &entries(&[1, 2])));
     assert_eq!((state(&fewer).leader, state(&fewer).leader_epoch), (Some(entry(1)), LeaderEpoch(5)));
@@ -166,9 +231,9 @@ fn replica_is_removed_only_if_enough_in_sync_replicas_remain() {
     assert_eq!(begin(start.at(topic_id(), 0), &ids(&[1, 2, 3]), 2), Err(refused.clone()));
     assert!(cancel(start.at(topic_id(), 0), 1).is_ok());
     // The same for the completion.
-    let mut moving = partition(&[4, 2, 1, 3], &[1, 3, 4]);
+    let mut moving = partition(&[4, 2, 1], &[1, 4]);
     moving.adding = ids(&[4]);
-    moving.removing = ids(&[1, 3]);
+    moving.removing = ids(&[1]);
     let start = image(moving, &[1, 3, 4]);
     assert_eq!(complete(start.at(topic_id(), 0), 2, CONTROLS), Err(refused));
 }
@@ -176,7 +241,8 @@ fn replica_is_removed_only_if_enough_in_sync_replicas_remain() {
 /// If 2 returns without its records, only 1 can be elected (rule U1).
 #[test]
 fn last_known_leader_is_not_removed_while_partition_has_no_leader() {
-    let mut moving = partition(&[3, 2, 1], &[2]);
+    let mut moving = partition(&[3, 2, 1], &[2, 3]);
+    moving.adding = ids(&[3]);
     moving.removing = ids(&[1]);
     moving.leader = None;
     moving.last_known_leader = Some(BrokerId(1));
@@ -394,6 +460,7 @@ proptest! {
 #[test]
 fn reassignment_gives_no_leadership_to_a_broker_that_recovers_logs() {
     let mut moving = partition(&[2, 3, 1], &[1, 2, 3]);
+    moving.adding = ids(&[3]);
     moving.removing = ids(&[1]);
     let mut start = image(moving, &[1, 2, 3]);
 

@@ -7,9 +7,10 @@ use std::collections::BTreeMap;
 
 use super::clients::Clients;
 use super::etcd::{Etcd, Write};
+use super::log::Log;
 use super::message::{ApiError, ClientKind, ClientResponse};
 use super::node::Node;
-use super::process::{Observation, Reply, Topic};
+use super::process::{Observation, Process, Reply, Topic};
 use super::records::{self, MinIsrRange, is_refuted};
 use super::{keys, topic_id};
 use crate::metadata::image::ReplicaEntry;
@@ -201,6 +202,15 @@ impl Checker {
                         "the record at {offset} is lost by the election of {id}, only {lossy:?} lost data"
                     ));
                 }
+
+                // No run lasts as long as the wait after a power failure, so the election has compared the logs of all replicas.
+                let has_record = |id: &&BrokerId| !lossy.contains(id) && can_read(&nodes[*id], partition, at);
+                if !by_logs && let Some(holder) = new.replicas.iter().find(has_record) {
+                    let id = leader.id;
+                    too_soon = Some(format!(
+                        "the record at {offset} is lost by the election of {id}, although broker {holder} has it (rule U1)"
+                    ));
+                }
             }
             truth.cut_in = Some(new.leader_epoch);
             truth.cuts += 1;
@@ -374,7 +384,9 @@ impl Checker {
                     let node = &nodes[&entry.id];
                     let values = node.log(*partition).map_or(&[][..], |log| &log.values[..]);
                     let whole = values.get(..truth.committed.len()) == Some(&truth.committed[..]);
-                    if !whole && node.lost_in_life.is_none() && !is_refuted(etcd, *entry) {
+                    // A replica whose log is missing neither leads nor follows before it has left the record.
+                    let is_missing = node.log(*partition).is_some_and(Log::is_missing);
+                    if !whole && !is_missing && node.lost_in_life.is_none() && !is_refuted(etcd, *entry) {
                         let id = entry.id;
                         breach = Some(format!(
                             "partition {partition}: electable broker {id} lacks committed records"
@@ -481,6 +493,13 @@ impl Checker {
             self.say(format!("partition {partition}: {what}"));
         }
     }
+}
+
+/// Whether a host could serve the record with this index and value.
+fn can_read(node: &Node, partition: i32, (index, value): (usize, u64)) -> bool {
+    let has_failed = node.process.as_ref().is_some_and(Process::has_failed);
+    let has_record = |log: &Log| log.damaged.is_none() && log.values.get(index) == Some(&value);
+    !has_failed && node.log(partition).is_some_and(has_record)
 }
 
 impl TrueState {

@@ -7,6 +7,7 @@ use support::Random;
 use super::Topic;
 use crate::metadata::keys::Key;
 use crate::replication::leader::Leader;
+use crate::replication::reassignment::KnownHoles;
 use crate::replication::restored::ComparedLogs;
 use crate::sim::etcd::{Request, State};
 use crate::sim::keys;
@@ -25,6 +26,8 @@ pub struct Context<'a> {
     pub logs: BTreeMap<i32, ComparedLogs>,
     /// The logs of the partitions for which this process campaigns.
     pub leaderless_logs: BTreeMap<i32, ComparedLogs>,
+    /// The damage that the brokers report, while this process has requests of an operator.
+    pub holes: BTreeMap<i32, KnownHoles>,
     /// Decides which writes are slow.
     pub disks: &'a mut Disks,
     pub ids: &'a mut u64,

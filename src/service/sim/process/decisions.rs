@@ -1,7 +1,7 @@
 //! What a process decides from its image, and how it handles the outcomes of its changes.
 
 use super::*;
-use crate::replication::restored;
+use crate::replication::{members, restored};
 
 impl Process {
     /// Acts on the current state.
@@ -38,7 +38,10 @@ impl Process {
                 continue; // rule E13: the state of etcd is ignored, and nothing is written
             }
             let partition = replica.partition;
-            replica.repair(&image, me.id, context);
+            let is_needed = |state: &Arc<_>| members::needs(&image, state, me.id, context.topic.min_isr);
+            if replica.log.scrubbed.is_some() && !election_of(&image, partition).is_some_and(is_needed) {
+                replica.repair(&image, me.id, context);
+            }
             let rules = context.topic.election();
             if let Some(change) = settle_restored(&image, replica, me, rules, context) {
                 replica.campaign.under_way = true;
@@ -368,6 +371,10 @@ fn campaign(
     }
     if !ballot.may_lose_records() {
         return Some(ballot.change);
+    }
+
+    if !ballot.awaited_brokers(image, duration(now - since)).is_empty() {
+        return None;
     }
 
     let logs = context.leaderless_logs.get(&replica.partition)?;

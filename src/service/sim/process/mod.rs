@@ -32,6 +32,7 @@ use crate::replication::deposed::{self, CorrectedImage, EtcdOutage};
 use crate::replication::election::{self, ElectionRules};
 use crate::replication::leader::Rules;
 use crate::replication::links::LinkTable;
+use crate::replication::reassignment::LogCheck;
 use crate::types::mutation::{Mutation, mutated};
 use crate::types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch};
 
@@ -231,6 +232,8 @@ pub struct Process {
     pub wishes: Vec<controller::AdminRequest>,
     /// When the controller may change a partition again.
     pub errands: BTreeMap<i32, u64>,
+    /// The checks that the controller's reassignments wait for.
+    pub log_checks: BTreeMap<i32, LogCheck>,
 }
 
 impl Process {
@@ -272,6 +275,7 @@ impl Process {
             flags_under_way: false,
             wishes: Vec::new(),
             errands: BTreeMap::new(),
+            log_checks: BTreeMap::new(),
         };
         // Logs on the disk are opened first; their recovery takes time.
         for (partition, mut log) in std::mem::take(&mut process.left) {

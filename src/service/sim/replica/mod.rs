@@ -308,7 +308,11 @@ impl Replica {
         }
         let partition = self.partition;
         let rules = ElectionRules { min_insync_replicas: context.topic.min_isr, unclean: false };
-        let reason = if self.is_offline { OfflineReason::Offline } else { OfflineReason::Damaged };
+        let reason = match (self.is_offline, self.log.is_missing()) {
+            (true, _) => OfflineReason::Offline,
+            (false, true) => OfflineReason::Gone,
+            (false, false) => OfflineReason::Damaged,
+        };
         match offline::decide(image.at(topic_id(), partition), me, reason, self.last_role, rules) {
             Decision::Write(change) => {
                 self.offline_at = u64::MAX;

@@ -53,8 +53,10 @@ mod etcd;
 mod fetching;
 mod identity;
 mod isr;
+mod last_copy;
 mod links;
 mod outage;
+mod reassignments;
 mod restore;
 
 use super::etcd::Request;

@@ -26,8 +26,8 @@ pub enum ExternalEvent {
     MoveBack(BrokerId, i32),
     /// The log directory of a broker fails while the process runs.
     DirectoryFails(BrokerId),
-    /// A process dies, and its logs are damaged before the next one starts.
-    Damage(BrokerId),
+    /// A process dies, and its logs are damaged or removed before the next one starts.
+    Damage(BrokerId, Loss),
     /// The scrub of a running broker finds damaged records.
     Scrub(BrokerId),
 }
@@ -57,8 +57,8 @@ impl World {
                 }
             }
             ExternalEvent::DirectoryFails(id) => self.fail_directory(id),
-            ExternalEvent::Damage(id) => {
-                self.crash(id, Loss::Damage);
+            ExternalEvent::Damage(id, loss) => {
+                self.crash(id, loss);
                 let at = self.now + self.random.between(5, 400);
                 self.at(at, Event::Start { node: id });
             }

@@ -1,6 +1,7 @@
 //! The simulated cluster and its clock. Each step executes the earliest event and then checks the invariants.
 
 mod external_events;
+mod holes;
 mod links;
 mod network;
 mod restoring;
@@ -309,6 +310,7 @@ impl World {
     ) {
         let logs = self.logs_to_compare();
         let leaderless_logs = self.leaderless_logs(id);
+        let holes = self.known_holes(id);
         let node = self.nodes.get_mut(&id).unwrap();
         let Node { process, disk, .. } = node;
         let Some(process) = process.as_mut().filter(|process| life.is_none_or(|life| process.life == life))
@@ -321,6 +323,7 @@ impl World {
             etcd_state: &self.etcd.state,
             logs,
             leaderless_logs,
+            holes,
             random: &mut self.random,
             disks: &mut self.disks,
             ids: &mut self.ids,
@@ -378,6 +381,7 @@ impl World {
         if self.has_probes {
             self.probe_links(id);
         }
+        self.check_logs(id);
         self.act(id, Some(life), |process, disk, context| {
             process.tick(disk, context);
             process.poll(context);
@@ -413,7 +417,12 @@ impl World {
         self.backlog.remove(&id);
         let had = self.nodes[&id].process.is_some();
         self.end(id, loss);
-        if had && matches!(loss, super::node::Loss::Nothing | super::node::Loss::Damage) {
+        if had
+            && matches!(
+                loss,
+                super::node::Loss::Nothing | super::node::Loss::Damage | super::node::Loss::Folders
+            )
+        {
             // Every peer has a connection, which is reset.
             let peers: Vec<BrokerId> = self.nodes.keys().copied().filter(|peer| *peer != id).collect();
             for peer in peers {

@@ -102,8 +102,9 @@ impl World {
     /// The logs that `candidate` would learn if it asked for those of its partitions without a leader.
     pub(super) fn leaderless_logs(&self, candidate: BrokerId) -> BTreeMap<i32, ComparedLogs> {
         let logs_of = |partition: i32| {
-            let running =
-                self.nodes.values().filter(|node| !node.paused).filter_map(|node| node.process.as_ref());
+            // A process on a copied disk is not registered, so nobody asks it.
+            let asked = self.nodes.values().filter(|node| !node.paused && node.host == node.id.get());
+            let running = asked.filter_map(|node| node.process.as_ref());
             let logs = running.filter_map(|process| match process.replicas.get(&partition) {
                 Some(replica) => (replica.ready_at <= self.now).then(|| (process.id, replica.intact_log())),
                 None => Some((process.id, ComparedLog::OFFLINE)),

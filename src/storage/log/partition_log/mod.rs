@@ -67,6 +67,10 @@ pub struct Log {
     /// Whether the offsets above and the open transactions are known. Otherwise the log must be opened first, for example after an unclean
     /// stop.
     recovered: AtomicBool,
+    /// See [`Log::lacks_end`].
+    lacks_end: AtomicBool,
+    /// See [`Log::lacks_directory`].
+    lacks_directory: AtomicBool,
     segments: ArcSwapOption<Vec<Arc<Segment>>>,
     /// Write-locked while segment files are renamed, read-locked while one is opened by name.
     swapping: RwLock<()>,
@@ -111,6 +115,8 @@ impl Log {
             size_bytes: AtomicU64::new(end.size_bytes),
             first_largest_timestamp: AtomicI64::new(end.first_largest_timestamp),
             recovered: AtomicBool::new(recovered),
+            lacks_end: AtomicBool::new(false),
+            lacks_directory: AtomicBool::new(false),
             segments: ArcSwapOption::empty(),
             swapping: RwLock::new(()),
             uncommitted_reads: AtomicU32::new(0),
@@ -329,7 +335,25 @@ impl Log {
         self.damaged.set(Box::new(report));
     }
 
-    pub(super) fn report_damage(&self) {
+    /// Whether the last attempt to open the log has failed with [`Unusable::EndMissing`]. Unlike [`Log::damage`], this is already known
+    /// when the listener of [`Log::on_damage`] runs, and also while a storage thread works on the log.
+    pub fn lacks_end(&self) -> bool {
+        self.lacks_end.load(Ordering::Acquire)
+    }
+
+    /// Whether the log [lacks its end](Log::lacks_end) because its whole directory is gone, which a power failure does not explain.
+    pub fn lacks_directory(&self) -> bool {
+        self.lacks_end() && self.lacks_directory.load(Ordering::Acquire)
+    }
+
+    /// Notes what the log lacks, and calls the listener of [`Log::on_damage`]. Waits for the disk.
+    pub(super) fn report_damage(&self, error: &Unusable) {
+        if matches!(error, Unusable::EndMissing { .. }) {
+            let is_gone = matches!(self.log_dir().volume.list(&self.directory()), Ok(None));
+            self.lacks_directory.store(is_gone, Ordering::Release);
+            self.lacks_end.store(true, Ordering::Release);
+        }
+
         if let Some(report) = self.damaged.get() {
             report();
         }

@@ -379,11 +379,12 @@ impl Log {
         self.note_opened();
         error!(partition = %self.partition(), %error, "log is not served");
         *state = WriterState::Damaged(Box::new(error.clone()));
-        self.report_damage();
+        self.report_damage(error);
     }
 
     pub(in crate::log) fn opened(self: &Arc<Self>, state: &mut WriterState, writer: Writer) {
         self.note_opened();
+        self.lacks_end.store(false, Ordering::Release);
         *state = WriterState::Open(Box::new(writer));
         self.note_files_opened();
     }

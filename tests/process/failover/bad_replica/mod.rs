@@ -1,6 +1,8 @@
 //! One bad replica never changes what consumers read (rules S9, F9).
 
+mod last_copy;
 mod losses;
+mod reassignments;
 mod repairs;
 mod table;
 

@@ -129,7 +129,10 @@ impl Reports {
         for partition in self.troubled() {
             let is_last_copy = matches!(
                 partition.offline_state(),
-                Some((OfflineReason::Damaged | OfflineReason::Gone, Stage::LastCopy))
+                Some((
+                    OfflineReason::Damaged | OfflineReason::Shortened | OfflineReason::Gone,
+                    Stage::LastCopy
+                ))
             );
             let offsets = match partition.log().damage() {
                 Some(Unusable::Corrupt(hole)) if is_last_copy => hole.offsets,

@@ -11,6 +11,7 @@ use super::*;
 use crate::log::testing::{Fixture, NOW, at, batch, config, hold_recoveries, idempotent};
 use crate::log::{AppendOptions, Origin};
 use crate::protocol::records::marker::EndMarker;
+use crate::replication::OfflineReason;
 use crate::replication::follower::{FetchPosition, divergence};
 use crate::replication::tests::world::{World, guarded, id, rules, topic};
 use crate::types::{MaybeFuture, Producer, ProducerEpoch, ProducerId, TopicName};

@@ -10,7 +10,7 @@ use running::running;
 use crate::admin::client::broker_ids;
 use crate::cli::prelude::*;
 use crate::client::admin::configs::{self, Resource};
-use crate::client::admin::replicas::{self, Candidate, MIN_IN_SYNC};
+use crate::client::admin::replicas::{self, Candidate, MIN_IN_SYNC, Unhealthy};
 use crate::client::admin::topics;
 
 /// Options of `ketcd topic reassign`.
@@ -121,7 +121,9 @@ async fn moves(cluster: &mut Cluster, topic: &str, args: &ReassignArgs) -> Outco
                 .at(cluster.address())
                 .help("list the brokers: ketcd cluster brokers"));
         }
-        replicas::place(&current, &candidates, args.replication_factor).map_err(Error::invalid)?
+        let unhealthy = Unhealthy::of(topic, &mut cluster.first).await?;
+        replicas::place_keeping_healthy(&current, &candidates, args.replication_factor, &unhealthy)
+            .map_err(Error::invalid)?
     } else {
         args.partitions.iter().cloned().collect()
     };
