@@ -140,8 +140,10 @@ impl Reconciler {
         // Deletions come first, because a topic that was created since may have the name of a deleted one.
         let mut work = self.remover.delete_topics(image, &self.seen, &changed);
         let mut removed = self.lost_topics(image, &changed);
-        if is_restore {
+        if is_restore || changed.iter().any(|id| self.is_renamed(image, *id)) {
             work.extend(self.set_renamed_topics_aside(image));
+        }
+        if is_restore {
             // A restored topic may need the directory of a lost one.
             work.extend(self.remover.keep(|id| !image.topics.contains_key(&id)));
         }
@@ -232,10 +234,17 @@ impl Reconciler {
         self.sweep = next;
     }
 
-    /// Keeps the logs of topics that a restore has given another name as strays. They are taken back under that name.
+    /// Whether this broker holds a topic under another name than it has in `image`. A restore causes that, and so does an undelete under a new
+    /// name if this broker has missed the deletion.
+    fn is_renamed(&self, image: &ClusterImage, id: TopicId) -> bool {
+        let held = self.cx.partitions.topic_by_id(id);
+        held.zip(image.topic_by_id(id)).is_some_and(|(held, topic)| held.name != topic.name)
+    }
+
+    /// Keeps the logs of topics that have got another name as strays. They are taken back under that name.
     fn set_renamed_topics_aside(&mut self, image: &ClusterImage) -> Vec<Work> {
         let mut renamed = self.cx.partitions.topics();
-        renamed.retain(|held| image.topic_by_id(held.id).is_some_and(|topic| topic.name != held.name));
+        renamed.retain(|held| self.is_renamed(image, held.id));
         let ids: Vec<TopicId> = renamed.iter().map(|held| held.id).collect();
         renamed.iter().flat_map(|held| held.partitions()).for_each(|partition| self.remover.add(partition));
         self.replace_held_topics(Vec::new(), &ids);

@@ -39,14 +39,12 @@ async fn topic_lost_in_etcd_is_adopted_from_its_most_complete_copies() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn deleted_topic_comes_back_from_its_most_complete_copy_when_all_its_brokers_run() {
+async fn deleted_topic_comes_back_from_its_most_complete_copy() {
     let Some(mut brokers) = Brokers::start(&["delete.undo.ms=1h"]).await else { return };
     brokers.create_topic(1, "t", &[&[3, 1, 2]], &[]).await;
     let (leader, acknowledged) = write_on_without_broker_3(&mut brokers).await;
     let records = brokers.records_until("it is still led", all_led_without(3)).await;
     assert_eq!(ketcd(&["topic", "delete", "t", "--yes", "-b", &leader]).0, 0);
-    let (code, output) = ketcd(&["topic", "undelete", "t", "-b", &leader]);
-    assert!(code == 1 && output.contains("broker 3 had logs of the topic and is offline"), "{output}");
 
     brokers.restart(3).await;
     let (code, output) = ketcd(&["topic", "undelete", "t", "--as", "u", "-b", &brokers.bootstrap(3)]);

@@ -18,4 +18,5 @@ mod replacement;
 mod resources;
 mod responses;
 mod safeguards;
+mod undelete;
 mod without_etcd;

@@ -143,7 +143,6 @@ async fn undelete_waits_for_the_broker_with_the_only_complete_log() {
         ended.code != 0 && ended.stderr.contains(ONLY_LOGS)
     };
     assert!(is_refused("topic undelete t") && is_refused("cluster unregister 2"));
-    assert_eq!(run(&brokers, 1, "topic undelete t --unclean").code, 1, "the broker is known");
     run(&brokers, 1, "cluster unregister 2 --yes").ok();
     assert!(is_refused("topic undelete t"));
 

@@ -30,16 +30,17 @@ pub struct Adoption {
 }
 
 impl Admin {
-    /// The assignment of the new topic `name` if it adopts all logs of this id.
+    /// The assignment of the new topic `name` if it adopts all logs of this id. `unclean`: see [`undelete::UNCLEAN_CONFIG`].
     pub(super) async fn adoption(
         &self,
         topic_id: &str,
         name: &TopicName,
+        unclean: bool,
     ) -> Result<(TopicId, Adoption), ApiError> {
         let id: TopicId =
             topic_id.parse().map_err(|_| ApiError::invalid(format!("{topic_id:?} is not a topic id")))?;
         let deleted = match self.cx.image().topics.get(&id) {
-            Some(topic) if topic.deleting => Some(self.when_kept_by_all(id).await?),
+            Some(topic) if topic.deleting => Some(self.when_kept_by_all(id, unclean).await?),
             Some(_) => {
                 return Err(ApiError::invalid(format!("topic {id} exists in etcd: its logs are in use")));
             }
@@ -53,7 +54,7 @@ impl Admin {
         }
         let strays = of_topic(&strays.logs, id);
         if let Some(deleted) = deleted {
-            return Ok((id, undelete::adoption(&deleted, id, &strays)?));
+            return Ok((id, undelete::adoption(&deleted, id, &strays, unclean)?));
         }
         let keeps_name = |stray: &StrayLog| !stray.is_open || stray.topic.as_ref() == Some(name);
         if let Some((broker, stray)) = strays.iter().find(|(_, stray)| !keeps_name(stray)) {

@@ -10,8 +10,10 @@ use super::Admin;
 use super::adoption::TOPIC_ID_CONFIG;
 use super::assignment::{Hosts, check_assignment};
 use super::refusals;
+use super::undelete::UNCLEAN_CONFIG;
 use crate::broker::errors::ApiError;
 use crate::config::validate_topic_configs;
+use crate::config::value::is_true;
 use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::coordinator::{share, transaction};
 use crate::metadata::image::{ClusterImage, PartitionImage, TopicImage};
@@ -101,7 +103,10 @@ impl Admin {
                     "{TOPIC_ID_CONFIG} places the partitions where their logs are: leave out partitions, replicas and assignment"
                 )));
             }
-            Some(id) => Some(self.adoption(&id, &name).await?),
+            Some(id) => {
+                let unclean = spec.configs.remove(UNCLEAN_CONFIG).is_some_and(is_true);
+                Some(self.adoption(&id, &name, unclean).await?)
+            }
             None => None,
         };
         let (new_id, adoption) = adopted.unzip();

@@ -25,6 +25,10 @@ use crate::metadata::keys::{TopicValue, UndeleteInfo};
 use crate::metadata::{DeletionStep, tiers};
 use crate::types::{BrokerId, LeaderEpoch, TopicId};
 
+/// In the configuration of a CreateTopics request that undeletes a topic: it comes back without the logs of offline brokers, even if those may
+/// have the only copy of some records. Not stored.
+pub const UNCLEAN_CONFIG: &str = "ketcd.undelete.unclean";
+
 /// Interval between checks for expiry and disk space. It lets the removal of files begin first, because one topic may free enough space.
 const PAUSE: Duration = Duration::from_secs(2);
 /// How long a request waits for brokers that are still renaming logs.
@@ -137,10 +141,11 @@ impl Admin {
         deleted
     }
 
-    /// Waits for an image in which all brokers of a deleted topic are running and have kept its logs.
+    /// Waits for an image in which all running brokers of a deleted topic have kept its logs. `unclean`: see [`UNCLEAN_CONFIG`].
     pub(in crate::broker) async fn when_kept_by_all(
         &self,
         id: TopicId,
+        unclean: bool,
     ) -> Result<Arc<ClusterImage>, ApiError> {
         let is_renaming = |image: &Arc<ClusterImage>| {
             let value = image.topic_values.get(&id).filter(|value| value.undo.is_some());
@@ -150,7 +155,7 @@ impl Admin {
         // After a timeout, the check below reports what is missing.
         let _ = tokio::time::timeout(KEPT_WITHIN, images.wait_for(|image| !is_renaming(image))).await;
         let image = self.cx.image();
-        check(&image, id)?;
+        check_holders(&image, undeletable(&image, id)?.0, unclean)?;
         Ok(image)
     }
 }
@@ -159,50 +164,69 @@ fn has_kept(value: &TopicValue, broker: BrokerId) -> bool {
     value.undo.as_ref().is_some_and(|undo| undo.kept_by.contains(&broker))
 }
 
-/// The value of a topic that can be undeleted without loss. All replicas are needed, because any may have been the only one in sync.
-fn check(image: &ClusterImage, id: TopicId) -> Result<(&TopicValue, &UndeleteInfo), ApiError> {
+/// The value of a topic that can still be undeleted.
+fn undeletable(image: &ClusterImage, id: TopicId) -> Result<(&TopicValue, &UndeleteInfo), ApiError> {
+    let value = image.topic_values.get(&id).map(AsRef::as_ref);
     let too_late =
         || ApiError::invalid(format!("topic {id} is permanently deleted, or is already undeleted"));
-    let value = image.topic_values.get(&id).ok_or_else(too_late)?;
-    let undo = image.undo(id).ok_or_else(too_late)?;
+    value.zip(image.undo(id)).ok_or_else(too_late)
+}
 
-    for broker in value.assignment.iter().flatten().filter(|broker| image.knows(**broker)) {
-        let is_offline = !image.brokers.contains_key(broker);
-        let why = if is_offline && kept_logs::is_needed_for(image, value, *broker) {
-            "is offline, and the others may lack some of their records: start it".to_owned()
-        } else if is_offline {
-            format!("is offline: start it, or if it is permanently gone: ketcd cluster unregister {broker}")
-        } else if !value.remaining.contains(broker) {
-            "has deleted them: it ran an earlier version".to_owned()
-        } else if !has_kept(value, *broker) {
-            "has not set them aside yet: try again".to_owned()
+/// Fails if the most complete log of a partition may not be found. An offline broker does not matter if a running one was in sync.
+fn check_holders(image: &ClusterImage, topic: &TopicValue, unclean: bool) -> Result<(), ApiError> {
+    let holders: BTreeSet<_> =
+        topic.assignment.iter().flatten().copied().filter(|id| image.knows(*id)).collect();
+    for broker in holders {
+        let why = if !image.brokers.contains_key(&broker) {
+            if unclean || !kept_logs::is_needed_for(image, topic, broker) {
+                continue;
+            }
+            "is offline, and the others may lack some of their records: start it, or give those records up with ketcd topic undelete --unclean"
+        } else if !topic.remaining.contains(&broker) {
+            "has deleted them: it ran an earlier version"
+        } else if !has_kept(topic, broker) {
+            "has not set them aside yet: try again, or stop that broker if one of its log directories has failed"
         } else {
             continue;
         };
         return Err(ApiError::invalid(format!("broker {broker} had logs of the topic and {why}")));
     }
-    Ok((value, undo))
+    Ok(())
 }
 
-/// The last replicas of a deleted topic, the most complete one first. One that never had a record has no log.
+/// The last replicas of a deleted topic, the most complete one first and offline ones last. One that never had a record has no log.
 pub(in crate::broker) fn adoption(
     image: &ClusterImage,
     id: TopicId,
     strays: &[&(BrokerId, StrayLog)],
+    unclean: bool,
 ) -> Result<Adoption, ApiError> {
-    let (value, undo) = check(image, id)?;
+    let (value, undo) = undeletable(image, id)?;
     let extents: BTreeMap<_, _> =
         strays.iter().map(|(broker, stray)| ((stray.partition, *broker), extent_of(stray))).collect();
+    let is_running = |broker: &BrokerId| image.brokers.contains_key(broker);
+    let willing: Vec<_> =
+        image.brokers.values().filter(|live| live.takes_replicas()).map(|live| live.id).collect();
+    let mut substitutes = willing.into_iter().cycle();
+
     let mut assignment = value.assignment.clone();
     for (partition, replicas) in (0..).zip(&mut assignment) {
         replicas.retain(|broker| image.knows(*broker));
-        if replicas.is_empty() {
-            return Err(ApiError::invalid(format!(
-                "the brokers of partition {partition} are no longer in the cluster"
-            )));
+        replicas.sort_by_key(|broker| Reverse((is_running(broker), extents.get(&(partition, *broker)))));
+        if replicas.first().is_some_and(is_running) {
+            continue;
         }
-        replicas.sort_by_key(|broker| Reverse(extents.get(&(partition, *broker))));
+
+        // The partition begins empty on another broker, so that the records of the other partitions can come back.
+        let substitute = substitutes.next().filter(|_| unclean).ok_or_else(|| {
+            ApiError::invalid(format!(
+                "no broker that had partition {partition} is running: start one, or let the partition begin empty with ketcd topic undelete --unclean"
+            ))
+        })?;
+        replicas.pop();
+        replicas.insert(0, substitute);
     }
+
     let newest = extents.values().map(|extent| extent.leader_epoch).fold(undo.leader_epoch, LeaderEpoch::max);
     Ok(Adoption {
         assignment,

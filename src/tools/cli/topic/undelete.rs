@@ -1,14 +1,20 @@
 //! `ketcd topic undelete` and `ketcd topic list --deleted`: deleted topics whose logs are kept.
 
+use std::time::Duration;
+
 use super::create::create;
 use crate::admin::topic::deleted::time;
 use crate::broker::admin::adoption::TOPIC_ID_CONFIG;
+use crate::broker::admin::undelete::UNCLEAN_CONFIG;
 use crate::cli::prelude::*;
 use crate::client::admin::topics::new_topic;
 use crate::client::reports::KeptLogs;
 use crate::types::TopicId;
 
 pub use crate::admin::topic::deleted::{deleted, logs_to_undelete};
+
+/// How long the command waits for brokers that are still setting the logs aside.
+const KEPT_WITHIN: Duration = Duration::from_secs(5);
 
 /// Options of `ketcd topic undelete`.
 #[derive(Debug, clap::Args)]
@@ -19,7 +25,7 @@ Examples:
   ketcd topic undelete orders --as orders-before
 
 It gets its records and its configuration back, and groups their offsets, unless they have committed to a newer topic of that name. \
-All brokers with replicas of it must be running. \
+A broker may be offline, unless it has the only complete log of a partition. \
 To keep deleted topics for a day: ketcd config set delete.undo.ms=1d")]
 pub struct UndeleteArgs {
     /// Name that the topic had
@@ -31,7 +37,7 @@ pub struct UndeleteArgs {
     /// Which one of the deleted topics with that name, if there are several
     #[arg(long, value_name = "ID", allow_hyphen_values = true)]
     id: Option<TopicId>,
-    /// Continue without logs that may have the only copy of some records: their broker is unregistered, or their disk has failed
+    /// Continue without logs that may have the only copy of some records: their broker is offline, or their disk has failed
     #[arg(long)]
     unclean: bool,
     #[command(flatten)]
@@ -43,8 +49,8 @@ pub async fn run(args: UndeleteArgs) -> Outcome {
     let mut cluster = connect(&args.common.connect).await?;
     let mut named = deleted(&mut cluster).await?;
     named.retain(|topic| topic.name.as_str() == args.topic && args.id.is_none_or(|id| id == topic.id));
-    let (id, logs) = match named.as_slice() {
-        [only] => (only.id, only.logs.clone().unwrap_or_default()),
+    let id = match named.as_slice() {
+        [only] => only.id,
         [] => {
             return Err(Error::failure(format!("no deleted topic {:?} is kept", args.topic))
                 .help("list the deleted topics: ketcd topic list --deleted")
@@ -68,10 +74,18 @@ pub async fn run(args: UndeleteArgs) -> Outcome {
             .help(format!("give this one another name: --as {name}-before"))
             .help(format!("or delete the other one first, and then name this one: --id {id}")));
     }
+
+    let logs = settled_logs(&mut cluster, id).await?;
     if !args.unclean {
         check_logs(&args.topic, &logs)?;
     }
-    let topic = new_topic(name, -1, -1, &[(TOPIC_ID_CONFIG.to_owned(), id.to_string())]);
+
+    let mut configs = vec![(TOPIC_ID_CONFIG.to_owned(), id.to_string())];
+    // Earlier versions refuse this key, and list no offline brokers.
+    if args.unclean && !logs.offline.is_empty() {
+        configs.push((UNCLEAN_CONFIG.to_owned(), true.to_string()));
+    }
+    let topic = new_topic(name, -1, -1, &configs);
     create(&mut cluster, vec![topic], false, false, args.common.output).await?;
     if !logs.missing.is_empty() {
         message!("warning: {name} may lack records: it came back without logs of {}", brokers(&logs.missing));
@@ -81,6 +95,25 @@ pub async fn run(args: UndeleteArgs) -> Outcome {
         );
     }
     Ok(())
+}
+
+/// Where the records of a deleted topic are. Just after the deletion, this waits briefly until the running brokers have reported their logs.
+async fn settled_logs(cluster: &mut Cluster, id: TopicId) -> Outcome<KeptLogs> {
+    let mut logs = None;
+    let settled = retry(Some(KEPT_WITHIN), async || {
+        let topic = deleted(cluster).await?.into_iter().find(|topic| topic.id == id);
+        let listed = logs.insert(topic.and_then(|topic| topic.logs).unwrap_or_default());
+        match listed.pending.first() {
+            Some(broker) => {
+                Err(Error::new(ErrorKind::Temporary, format!("broker {broker} has not set its logs aside")))
+            }
+            None => Ok(()),
+        }
+    })
+    .await;
+
+    // A broker that stays late is named by the refusal of the request.
+    logs.map_or_else(|| settled.map(|()| KeptLogs::default()), Ok)
 }
 
 /// Fails if the topic might be undeleted with only a part of its records.
@@ -100,10 +133,7 @@ fn check_logs(topic: &str, logs: &KeptLogs) -> Outcome {
     );
     Err(Error::failure(cause)
         .help(format!("start broker {first} with its disks, then repeat the command"))
-        .help("if those logs are permanently gone, --unclean brings back the records that are left")
-        .help(format!(
-            "an offline broker must be unregistered for that: ketcd cluster unregister {first} --yes"
-        )))
+        .help("if those logs are permanently gone, --unclean brings back the records that are left"))
 }
 
 fn brokers(ids: &[crate::types::BrokerId]) -> String {
