@@ -128,6 +128,11 @@ impl OffsetCheckpoints {
         beyond.map(|(partition, _)| partition.clone()).collect()
     }
 
+    /// Sets an offset in memory only. It reaches the file with the next change of that checkpoint.
+    pub fn assume(&mut self, kind: Checkpoint, partition: &TopicPartition, offset: i64) {
+        self.files.entry(kind).or_default().insert(partition.clone(), offset);
+    }
+
     /// Changes a checkpoint, and writes the file if an offset changed.
     pub fn change(
         &mut self,

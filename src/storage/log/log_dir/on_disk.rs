@@ -1,13 +1,15 @@
-//! The logs that exist on the disk, and the files with their topic ids and leader epochs.
+//! The logs that exist on the disk, and the files with their topic ids, leader epochs and lists of segments.
 
 use std::io;
 use std::sync::Arc;
 
 use super::LogDir;
+use super::identity::read_stamp;
 use super::offset_checkpoints::Checkpoint;
 use crate::log::format::clean_shutdown::LogEnd;
-use crate::log::format::file_names::{LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA};
+use crate::log::format::file_names::{LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA, SEGMENT_LIST};
 use crate::log::format::{checkpoint, offset};
+use crate::log::segment::list::{Header, Rows};
 use crate::sys::Volume;
 use crate::types::{Offset, TopicId, TopicPartition};
 
@@ -57,4 +59,14 @@ pub(in crate::log) fn read_epochs(volume: &Volume, directory: &str) -> io::Resul
 pub(in crate::log) fn write_topic_id(volume: &Volume, directory: &str, id: TopicId) -> io::Result<()> {
     let path = format!("{directory}/{PARTITION_METADATA}");
     volume.write_atomically(&path, checkpoint::encode_partition_metadata(id).as_bytes())
+}
+
+/// Reads the `ketcd-segments` of a log that is not open. `None` if no list can count in this directory.
+pub(in crate::log) fn read_list(volume: &Volume, partition: &str) -> io::Result<Option<(Header, Rows)>> {
+    let Some((topic_id, stamp)) = read_topic_id(volume, partition).zip(read_stamp(volume)?) else {
+        return Ok(None);
+    };
+    let header = Header::new(topic_id, stamp);
+    let file = volume.read(&format!("{partition}/{SEGMENT_LIST}"))?.unwrap_or_default();
+    Ok(Some((header, Rows::decode(&file, header))))
 }

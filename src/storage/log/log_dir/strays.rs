@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::LogDir;
 use super::gate::Permit;
 use super::offset_checkpoints::Checkpoint;
-use super::on_disk::{read_epochs, read_topic_id, write_topic_id};
+use super::on_disk::{read_epochs, read_list, read_topic_id, write_topic_id};
 use crate::log::error::Unusable;
 use crate::log::format::file_names::{
     DELETE_DIRECTORY_SUFFIX, SET_ASIDE_NOTE, STRAY_DIRECTORY_SUFFIX, aside_directory_name, partition_of_stray,
@@ -171,8 +171,8 @@ fn rename_to_stray(
     write(Checkpoint::LogStart)?;
 
     // A topic that adopts it may not be compacted. Its recovery would take the first gap for the end of the log.
-    let may_have_gaps = log_dir.checkpoints.lock().find(Checkpoint::Cleaner, partition).is_some();
-    if may_have_gaps {
+    let was_cleaned = log_dir.checkpoints.lock().find(Checkpoint::Cleaner, partition).is_some();
+    if was_cleaned || read_list(&log_dir.volume, from)?.is_some_and(|(_, rows)| rows.notes.allow_gaps()) {
         write(Checkpoint::Cleaner)?;
     }
 

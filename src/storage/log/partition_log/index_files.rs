@@ -7,7 +7,6 @@ use ketcd_base::info;
 use parking_lot::RwLock;
 
 use super::Log;
-use super::recovery::replay::load_aborted;
 use crate::log::format::file_names::SegmentFile;
 use crate::log::format::index::{self, FileSum, IndexEntry, OffsetEntry, TimeEntry};
 use crate::log::log_dir::gate;
@@ -69,11 +68,6 @@ impl Log {
         kind: SegmentFile,
         needed: NotLoaded,
     ) -> io::Result<()> {
-        // ORDER: a missing offset index may be the only sign that the `.txnindex` was removed too.
-        if segment.are_aborted_unknown() {
-            load_aborted(self, &self.segments().unwrap_or_default(), segment)?;
-        }
-
         // The reader's next attempt finds the present segments.
         let Some(files) = segment.indexes.lock_files() else { return Ok(()) };
 

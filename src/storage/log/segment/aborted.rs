@@ -1,24 +1,30 @@
 //! The aborted transactions whose markers are in a segment.
 
+use std::ops::Range;
+use std::sync::atomic::Ordering;
+
 use super::Segment;
 use crate::log::format::index::FileSum;
 use crate::log::producers::transactions::{AbortedTransaction, encode_index};
 
 /// Where they are.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::log) enum Aborted {
     Loaded(Vec<AbortedTransaction>),
     /// In the `.txnindex`, which must have this sum if one is known.
     InFile(Option<FileSum>),
-    /// Only the batches can tell.
-    #[default]
-    Unknown,
     /// Some were in a later segment whose file is missing, and may concern any earlier record.
     Lost,
 }
 
 impl Aborted {
     pub const NONE: Self = Self::Loaded(Vec::new());
+}
+
+impl Default for Aborted {
+    fn default() -> Self {
+        Self::NONE
+    }
 }
 
 /// The sum of the `.txnindex` with these transactions.
@@ -42,24 +48,61 @@ impl Segment {
     pub fn with_aborted<T>(&self, read: impl FnOnce(&[AbortedTransaction]) -> T) -> Option<T> {
         match &*self.aborted.lock() {
             Aborted::Loaded(transactions) => Some(read(transactions)),
-            Aborted::InFile(_) | Aborted::Unknown | Aborted::Lost => None,
+            Aborted::InFile(_) | Aborted::Lost => None,
         }
     }
 
-    pub fn are_aborted_unknown(&self) -> bool {
-        matches!(*self.aborted.lock(), Aborted::Unknown)
+    /// Replaces the aborted transactions by those that a scan of the batches has found. Later ones stay: their markers may have been appended
+    /// during the scan.
+    pub fn set_rebuilt_aborted(&self, mut rebuilt: Vec<AbortedTransaction>) {
+        let last = rebuilt.last().map(|transaction| transaction.last_offset);
+        let mut aborted = self.aborted.lock();
+        if let Aborted::Loaded(known) = &*aborted {
+            rebuilt.extend(known.iter().filter(|transaction| Some(transaction.last_offset) > last));
+        }
+        *aborted = Aborted::Loaded(rebuilt);
+        drop(aborted);
+
+        // ORDER: a reader that finds the transactions confirmed must get all of them.
+        self.set_aborts_unconfirmed_before(0);
+    }
+
+    /// Transactions whose markers are before this offset may be missing from those of the segment, because no row has the sum of their
+    /// `.txnindex`. It is 0 if none can be missing.
+    pub fn aborts_unconfirmed_before(&self) -> i64 {
+        self.aborts_unconfirmed_before.load(Ordering::Acquire)
+    }
+
+    pub fn set_aborts_unconfirmed_before(&self, offset: i64) {
+        self.aborts_unconfirmed_before.store(offset, Ordering::Release);
+        self.note_aborts_compared(0..0);
+    }
+
+    /// Whether a reader has already found that the log lists every aborted transaction with records at these `offsets`. They begin in this
+    /// segment, and may end in a later one.
+    pub fn are_aborts_compared(&self, offsets: &Range<i64>) -> bool {
+        let compared = self.aborts_compared.lock();
+        compared.start <= offsets.start && offsets.end <= compared.end
+    }
+
+    pub fn note_aborts_compared(&self, offsets: Range<i64>) {
+        *self.aborts_compared.lock() = offsets;
     }
 
     pub fn are_aborted_lost(&self) -> bool {
         matches!(*self.aborted.lock(), Aborted::Lost)
     }
 
-    /// The sum that the `.txnindex` should have.
+    /// The sum that the `.txnindex` should have, if that is certain.
     pub fn aborted_sum(&self) -> Option<FileSum> {
+        if self.aborts_unconfirmed_before() > 0 {
+            return None;
+        }
+
         match &*self.aborted.lock() {
             Aborted::Loaded(transactions) => Some(sum_of(transactions)),
             Aborted::InFile(sum) => *sum,
-            Aborted::Unknown | Aborted::Lost => None,
+            Aborted::Lost => None,
         }
     }
 

@@ -78,6 +78,11 @@ impl Notes {
         Line::Notes(self).encode()
     }
 
+    /// Whether compaction may have removed offsets from this log, or from the leader's log that it has copied.
+    pub const fn allow_gaps(self) -> bool {
+        self.cleaned.is_some() || self.segment_with_gaps.is_some()
+    }
+
     fn or(self, earlier: Self) -> Self {
         Self {
             log_start: self.log_start.or(earlier.log_start),

@@ -22,8 +22,6 @@ pub(in crate::log) struct Listing {
     pub snapshots: Vec<i64>,
     /// Base offsets of the segments with an index of aborted transactions.
     pub aborted: BTreeSet<i64>,
-    /// Base offsets of the segments with an offset index.
-    pub indexed: BTreeSet<i64>,
     /// Names of files that an interrupted operation left behind.
     pub left_behind: Vec<String>,
 }
@@ -40,8 +38,6 @@ impl Listing {
                 listing.snapshots.push(at);
             } else if let Some(base) = SegmentFile::TxnIndex.base_offset(&entry.name) {
                 listing.aborted.insert(base);
-            } else if let Some(base) = SegmentFile::Index.base_offset(&entry.name) {
-                listing.indexed.insert(base);
             } else if LEFT_BEHIND.iter().any(|suffix| entry.name.ends_with(suffix)) {
                 listing.left_behind.push(entry.name);
             }
@@ -87,11 +83,6 @@ impl Listing {
         // The file is removed only when the checkpoint has the new start offset.
         let Some(map) = if_present(map_file(volume, &path_of(last)))? else { return Ok(recorded) };
         Ok(scan(&map, ScanOptions::known(last), |_, _| {})?.end.offset.clamp(recorded, first))
-    }
-
-    /// Whether the `.txnindex` of a segment may have been removed with its other indexes. Without aborted transactions it has none.
-    pub fn lacks_indexes_of(&self, base: i64) -> bool {
-        !self.indexed.contains(&base) && !self.aborted.contains(&base)
     }
 
     pub fn has_unfinished_swap(&self) -> bool {

@@ -67,6 +67,10 @@ pub(super) struct Segment {
     map: ArcSwapOption<Map>,
     pub indexes: Indexes,
     aborted: Mutex<Aborted>,
+    /// See [`Segment::aborts_unconfirmed_before`].
+    aborts_unconfirmed_before: AtomicI64,
+    /// See [`Segment::are_aborts_compared`].
+    aborts_compared: Mutex<Range<i64>>,
     listed_end: Mutex<Option<SegmentEnd>>,
     /// Open while the segment is active or has bytes that are not synced.
     file: Mutex<Option<Arc<DataFile>>>,
@@ -135,7 +139,6 @@ impl Segment {
             tail: AtomicU64::new(pack(end_offset - base_offset, position)),
             largest_timestamp: AtomicI64::new(UNKNOWN),
             written_from: AtomicU32::new(position),
-            aborted: Mutex::new(Aborted::NONE),
             file_bytes: AtomicU32::new(position),
             sealed: Mutex::new(true),
             ..Self::default()

@@ -14,11 +14,11 @@ use crate::log::testing::*;
 use crate::log::{AbortedTransaction, Log};
 
 /// Small segments that are not compacted.
-fn rolling() -> TopicConfig {
+pub(super) fn rolling() -> TopicConfig {
     TopicConfig { cleanup_delete: true, cleanup_compact: false, ..compacted() }
 }
 
-fn commit_all(log: &Arc<Log>) {
+pub(super) fn commit_all(log: &Arc<Log>) {
     log.update_high_watermark(log.log_end_offset());
 }
 
@@ -27,7 +27,7 @@ fn aborted(log: &Arc<Log>, from: i64, to: i64) -> Vec<AbortedTransaction> {
 }
 
 /// Values below the last stable offset that the Java consumer returns (`CompletedFetch`), with reads that begin at `from`.
-fn committed(log: &Arc<Log>, from: i64) -> Vec<String> {
+pub(super) fn committed(log: &Arc<Log>, from: i64) -> Vec<String> {
     let end = log.last_stable_offset().get();
     let mut waiting = aborted(log, from, end);
     waiting.sort_by_key(|transaction| transaction.first_offset);
@@ -51,7 +51,7 @@ fn committed(log: &Arc<Log>, from: i64) -> Vec<String> {
 }
 
 /// Producer 5 aborts two transactions and commits one, producer 6 commits one around them; each batch is in a segment of its own.
-fn fill(log: &Arc<Log>) {
+pub(super) fn fill(log: &Arc<Log>) {
     data(log, 6, 0, &[("k", Some("a"))]);
     seal(log);
     data(log, 5, 0, &[("k", Some("aborted 1"))]);

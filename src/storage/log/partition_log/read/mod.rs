@@ -4,6 +4,7 @@
 
 mod ahead;
 pub(in crate::log) mod by_timestamp;
+mod missing_aborts;
 pub(super) mod read_committed;
 mod segment_files;
 mod uncommitted;

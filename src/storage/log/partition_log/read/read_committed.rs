@@ -109,10 +109,9 @@ impl Log {
         from: Offset,
         to: Offset,
     ) -> MaybeFuture<Result<Vec<AbortedTransaction>, ReadError>> {
-        let mut search =
-            AbortedSearch { offsets: from.get()..to.get(), next: Some(from.get()), found: Vec::new() };
+        let mut search = AbortedSearch::new(from.get()..to.get());
         while search.next.is_some() {
-            if search.step(self).is_err() {
+            if search.step(self).is_err() || search.is_unconfirmed {
                 return self.when_open(Work::Read, move |log| search.finish(log));
             }
         }
@@ -131,9 +130,15 @@ struct AbortedSearch {
     /// The markers before this offset are collected; `None` when all are.
     next: Option<i64>,
     found: Vec<AbortedTransaction>,
+    /// Whether one of the segments may lack a transaction: see [`Segment::aborts_unconfirmed_before`].
+    is_unconfirmed: bool,
 }
 
 impl AbortedSearch {
+    const fn new(offsets: Range<i64>) -> Self {
+        Self { next: Some(offsets.start), offsets, found: Vec::new(), is_unconfirmed: false }
+    }
+
     /// Goes on up to the first segment that must be opened. Fails only if that is the next one.
     fn step(&mut self, log: &Log) -> Result<(), BlockingIo> {
         let Some(next) = self.next else { return Ok(()) };
@@ -143,6 +148,7 @@ impl AbortedSearch {
 
         let Range { start, end } = self.offsets;
         for (number, segment) in segments.iter().skip(first).enumerate() {
+            self.is_unconfirmed |= segment.aborts_unconfirmed_before() > start;
             match segment.with_aborted(|all| transactions::select(all, start, end, &mut self.found)) {
                 Some(true) => break,
                 Some(false) => {}
@@ -168,9 +174,22 @@ impl AbortedSearch {
 
     /// Waits for the disk.
     fn finish(mut self, log: &Log) -> Result<Vec<AbortedTransaction>, ReadError> {
+        self.collect_rest(log)?;
+        if !self.is_unconfirmed {
+            return Ok(self.found);
+        }
+
+        log.restore_missing_aborts(self.offsets.clone())?;
+        // This reader or another one may have restored transactions since they were collected.
+        let mut again = Self::new(self.offsets);
+        again.collect_rest(log)?;
+        Ok(again.found)
+    }
+
+    fn collect_rest(&mut self, log: &Log) -> Result<(), ReadError> {
         while self.next.is_some() {
             log.retry(|| self.step(log))?;
         }
-        Ok(self.found)
+        Ok(())
     }
 }

@@ -2,6 +2,7 @@
 
 mod clean;
 mod close;
+mod gaps;
 mod scrub;
 mod unsynced;
 

@@ -6,7 +6,8 @@ use std::sync::atomic::Ordering;
 use ketcd_base::{debug, warn};
 
 use super::clean::open_clean;
-use super::replay::{load_producers, remove_snapshots};
+use super::gaps;
+use super::replay::load_producers;
 use super::sealed::missing_before;
 use super::swap;
 use super::unsynced::{RecoveryOptions, recover_segments};
@@ -23,6 +24,7 @@ use crate::log::partition_log::Log;
 use crate::log::partition_log::writer::{Writer, jitter_ms};
 use crate::log::partition_log::writer_queue::Closed;
 use crate::log::producers::Producers;
+use crate::log::producers::transactions::OngoingTransactions;
 use crate::log::segment::Segment;
 use crate::log::segment::list::{Notes, Rows};
 use crate::log::segment::listing::Listing;
@@ -55,6 +57,7 @@ pub(in crate::log) fn open(
     log.set_segments(Some(segments));
     log.recovered.store(true, Ordering::Release);
 
+    log.report_optional(gaps::restore_note(log));
     if !is_at_point {
         log.report_point(writer.write_point(log));
     }
@@ -73,6 +76,7 @@ fn open_files(log: &Arc<Log>, closed: &Closed, accepts_damage: bool) -> Result<O
         return Opened::empty(log, 0);
     }
     swap::settle(log)?;
+    gaps::restore_checkpoint(log)?;
     if let Closed::Clean { active_base, active_position } = *closed {
         if let Some(opened) = open_clean(log, active_base, active_position)? {
             return Ok(opened);
@@ -92,7 +96,10 @@ pub(super) struct Opened {
 
 impl Opened {
     fn empty(log: &Log, base_offset: i64) -> Result<Self, FileError> {
-        Ok(Self { writer: create(log, base_offset)?, segments: Vec::new(), has_row: true })
+        let writer = create(log, base_offset)?;
+        // The log may still know a transaction that was open in files that it has lost since.
+        log.set_undecided(OngoingTransactions::default());
+        Ok(Self { writer, segments: Vec::new(), has_row: true })
     }
 
     /// Whether the next opening would read no batch.
@@ -161,13 +168,7 @@ fn recover(log: &Arc<Log>, accepts_damage: bool, has_readers: bool) -> Result<Op
     if !accepts_damage && listing.as_ref().is_none_or(|listing| listing.bases.is_empty()) {
         log.check_end(start)?;
     }
-    let Some(mut listing) = listing else {
-        // With the last epoch of a clean stop, the empty log would refuse the leader's older records.
-        log.change_epochs(Epochs::clear);
-        log.store_offset(Checkpoint::RecoveryPoint, offset(start))?;
-        log.limit_checkpoints(start)?;
-        return Opened::empty(log, start);
-    };
+    let Some(mut listing) = listing else { return begin_without_segments(log, start) };
     let mut rows = log.read_rows()?;
     raise_start_past_deleted(log, &listing, &rows)?;
     let start = log.log_start_offset().get();
@@ -176,9 +177,7 @@ fn recover(log: &Arc<Log>, accepts_damage: bool, has_readers: bool) -> Result<Op
     }
     if listing.bases.is_empty() {
         forget_epochs(log)?;
-        log.change_epochs(Epochs::clear);
-        log.limit_checkpoints(start)?;
-        return Opened::empty(log, start);
+        return begin_without_segments(log, start);
     }
     if read_topic_id(&log.log_dir().volume, &log.directory()).is_none() {
         // It is not synced when it is written.
@@ -197,10 +196,8 @@ fn recover(log: &Arc<Log>, accepts_damage: bool, has_readers: bool) -> Result<Op
         for base in &listing.bases {
             remove_segment(log, &permit, *base)?;
         }
-        remove_snapshots(log)?;
         forget_epochs(log)?;
-        log.change_epochs(Epochs::clear);
-        return Opened::empty(log, start);
+        return begin_without_segments(log, start);
     }
     let first_base = recovered.segments.first().unwrap_or(&recovered.writer.segment).base_offset();
     // If the start offset is certain, segments missing after it were lost.
@@ -214,8 +211,8 @@ fn recover(log: &Arc<Log>, accepts_damage: bool, has_readers: bool) -> Result<Op
     if log.recovery_point().get() > end {
         log.store_offset(Checkpoint::RecoveryPoint, offset(recovery_point))?;
     }
-    if log.high_watermark().get() > end {
-        // After another crash, new records at these offsets must not count as committed.
+    if log.high_watermark().get() > end || log.cleaned_offset() > Some(end) {
+        // New records at these offsets must not count as cleaned, nor as committed after another crash.
         log.limit_checkpoints(end)?;
     }
     log.set_offsets(start, end, recovery_point);
@@ -229,6 +226,38 @@ fn recover(log: &Arc<Log>, accepts_damage: bool, has_readers: bool) -> Result<Op
     }
     debug!(partition = %log.partition(), start, end, recovery_point, "log recovered");
     Ok(recovered)
+}
+
+/// Begins an empty log at `start` in place of one that has no segment left. Forgets all that described the old records, because other records
+/// may get their offsets.
+fn begin_without_segments(log: &Log, start: i64) -> Result<Opened, FileError> {
+    remove_derived_files(log)?;
+    // With the last epoch of a clean stop, the empty log would refuse the leader's older records.
+    log.change_epochs(Epochs::clear);
+    if log.recovery_point().get() > start {
+        log.store_offset(Checkpoint::RecoveryPoint, offset(start))?;
+    }
+    log.limit_checkpoints(start)?;
+
+    Opened::empty(log, start)
+}
+
+/// Durably removes all indexes and producer snapshots. Recovery would trust an old snapshot as soon as the log reaches its offset again.
+fn remove_derived_files(log: &Log) -> std::io::Result<()> {
+    let volume = &log.log_dir().volume;
+    let directory = log.directory();
+    let kinds = [SegmentFile::Index, SegmentFile::TimeIndex, SegmentFile::TxnIndex, SegmentFile::Snapshot];
+
+    let mut derived = volume.list(&directory)?.unwrap_or_default();
+    derived.retain(|entry| kinds.iter().any(|kind| kind.base_offset(&entry.name).is_some()));
+    if derived.is_empty() {
+        return Ok(());
+    }
+
+    for entry in derived {
+        gate::remove_other_file(volume, &format!("{directory}/{}", entry.name))?;
+    }
+    volume.sync_directory(&directory)
 }
 
 /// Raises a start offset whose checkpoint is outdated or damaged: the list has it, or renamed files show which segments were removed.

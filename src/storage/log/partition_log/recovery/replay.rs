@@ -45,7 +45,7 @@ impl<'a> Replay<'a> {
         Self { undecided: OngoingTransactions::new(open), producers, rows, now }
     }
 
-    /// The aborted transactions of `segment`: before the snapshot at `from` those in the index file, after it those in the batches. The
+    /// Sets the aborted transactions of `segment`: before the snapshot at `from` those in the index file, after it those in the batches. The
     /// snapshot may be in the middle of the segment, even of a sealed one: a crash can lose the snapshot at its end.
     fn continue_index(
         &mut self,
@@ -53,8 +53,9 @@ impl<'a> Replay<'a> {
         segment: &Segment,
         listing: &Listing,
         from: i64,
-    ) -> io::Result<Vec<AbortedTransaction>> {
+    ) -> io::Result<()> {
         let mut aborted = Vec::new();
+        let mut unconfirmed_before = 0;
         if segment.base_offset() < from {
             // The file was written for the newest point, whose records may be gone. Without a sum, a higher offset is damage.
             let listed = self.rows.ending_at(from).and_then(|row| row.aborted);
@@ -62,16 +63,22 @@ impl<'a> Replay<'a> {
             aborted = read_aborted(log, segment, if listed.is_some() { i64::MAX } else { newest })?;
             aborted.retain(|transaction| transaction.last_offset < from);
 
-            if listed.map_or_else(
-                || listing.lacks_indexes_of(segment.base_offset()),
-                |listed| listed != sum_of(&aborted),
-            ) {
-                return Err(io::Error::new(ErrorKind::InvalidData, "a .txnindex is missing or has changed"));
+            match listed {
+                Some(sum) if sum == sum_of(&aborted) => {}
+                Some(_) => {
+                    return Err(io::Error::new(
+                        ErrorKind::InvalidData,
+                        "a .txnindex is missing or has changed",
+                    ));
+                }
+                None => unconfirmed_before = from,
             }
         }
 
         aborted.extend(self.read(log, segment, from)?);
-        Ok(aborted)
+        segment.set_aborts_unconfirmed_before(unconfirmed_before);
+        segment.set_aborted(Aborted::Loaded(aborted));
+        Ok(())
     }
 
     /// Reads the batches of `segment` from offset `from` on. Returns the transactions that were aborted there.
@@ -133,26 +140,24 @@ fn load(
     let (from, producers) = load_snapshot(log, listing, rows, writer.end.offset)?;
     let mut replay = Replay::new(log, rows, producers);
     for segment in segments {
-        let has_index = listing.aborted.contains(&segment.base_offset());
         if segment.end_offset() <= from {
-            let is_lost = precedes_missing_aborts(log, segment, listing, rows)?;
-            segment.set_aborted(if is_lost { Aborted::Lost } else { stored_aborted(segment, listing, rows) });
-            if segment.are_aborted_unknown() && segment.listed_end().is_some() {
-                // Recovery has rebuilt the other indexes, so the next opening would not notice.
-                load_aborted(log, segments, segment)?;
+            if precedes_missing_aborts(log, segment, listing, rows)? {
+                segment.set_aborted(Aborted::Lost);
+            } else {
+                set_stored_aborted(segment, listing, rows);
             }
             continue;
         }
-        let aborted = replay.continue_index(log, segment, listing, from)?;
-        let is_outdated = has_index || !aborted.is_empty();
-        segment.set_aborted(Aborted::Loaded(aborted));
-        if is_outdated {
+
+        replay.continue_index(log, segment, listing, from)?;
+        let has_index = listing.aborted.contains(&segment.base_offset());
+        if has_index || segment.with_aborted(<[_]>::is_empty) == Some(false) {
             log.store_aborted(segment, i64::MAX)?;
             log.update_row(segment)?;
         }
     }
-    let active = &writer.segment;
-    active.set_aborted(Aborted::Loaded(replay.continue_index(log, active, listing, from)?));
+
+    replay.continue_index(log, &writer.segment, listing, from)?;
     let Replay { mut producers, undecided, .. } = replay;
     log.set_undecided(undecided);
     if from < writer.end.offset {
@@ -174,16 +179,19 @@ fn precedes_missing_aborts(log: &Log, segment: &Segment, listing: &Listing, rows
     Ok(segment.has_holes() && (has_index || rows.iter().any(has_aborts)))
 }
 
-/// Where the aborted transactions of a sealed segment are, without reading a file.
-fn stored_aborted(segment: &Segment, listing: &Listing, rows: &Rows) -> Aborted {
+/// Tells a sealed segment where its aborted transactions are, without reading a file.
+fn set_stored_aborted(segment: &Segment, listing: &Listing, rows: &Rows) {
     let base = segment.base_offset();
-    match rows.at(base, segment.size_bytes()).and_then(|row| row.aborted) {
+    let listed = rows.at(base, segment.size_bytes()).and_then(|row| row.aborted);
+
+    let is_confirmed = listed.is_some() || segment.size_bytes() == 0;
+    segment.set_aborts_unconfirmed_before(if is_confirmed { 0 } else { segment.end_offset() });
+    segment.set_aborted(match listed {
         Some(sum) if sum.bytes == 0 => Aborted::NONE,
         Some(sum) => Aborted::InFile(Some(sum)),
         None if listing.aborted.contains(&base) => Aborted::InFile(None),
-        None if segment.size_bytes() > 0 && listing.lacks_indexes_of(base) => Aborted::Unknown,
         None => Aborted::NONE,
-    }
+    });
 }
 
 /// Reads the newest valid snapshot up to `end` and its offset. Removes those that are no longer needed.
@@ -241,7 +249,12 @@ pub(in crate::log) fn load_aborted(
     Ok(())
 }
 
-fn rebuild_aborted(log: &Log, segments: &[Arc<Segment>], segment: &Segment) -> io::Result<()> {
+/// Finds the aborted transactions of one of the `segments` in its batches.
+pub(in crate::log) fn rebuild_aborted(
+    log: &Log,
+    segments: &[Arc<Segment>],
+    segment: &Segment,
+) -> io::Result<()> {
     let earlier = || segments.iter().filter(|other| other.base_offset() < segment.base_offset());
     let bases = earlier().map(|other| other.base_offset()).chain([segment.base_offset()]);
     let (from, producers) = first_valid_snapshot(log, bases.rev())?.unwrap_or_default();
@@ -256,10 +269,12 @@ fn rebuild_aborted(log: &Log, segments: &[Arc<Segment>], segment: &Segment) -> i
     if !aborted.is_empty() {
         warn!(partition = %log.partition(), segment = segment.base_offset(), "the index of aborted transactions is rebuilt");
     }
-    segment.set_aborted(Aborted::Loaded(aborted));
+    segment.set_rebuilt_aborted(aborted);
 
-    // Otherwise each opening of the segment would repeat the scan.
-    if let Some(_files) = segment.indexes.lock_files() {
+    // Otherwise each opening of the segment would repeat the scan. The file of the active segment is written with its next point.
+    if segment.is_sealed()
+        && let Some(_files) = segment.indexes.lock_files()
+    {
         log.report_optional(log.store_aborted(segment, i64::MAX).and_then(|()| log.update_row(segment)));
     }
     Ok(())

@@ -3,6 +3,7 @@
 mod bad_files;
 mod damaged;
 mod interrupted;
+mod lost_files;
 mod one_fault;
 mod recovering;
 mod repairing;

@@ -4,13 +4,11 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::log::format::file_names::SEGMENT_LIST;
-use crate::log::log_dir::identity::read_stamp;
 use crate::log::log_dir::offset_checkpoints::{Checkpoint, OffsetCheckpoints};
-use crate::log::log_dir::on_disk::read_topic_id;
+use crate::log::log_dir::on_disk::read_list;
 use crate::log::segment::holes::{Hole, HoleKind};
 use crate::log::segment::judge::{Evidence, LastWrite, judge, judge_border};
-use crate::log::segment::list::{Header, Rows};
+use crate::log::segment::list::Rows;
 use crate::log::segment::listing::Listing;
 use crate::log::segment::scan::{Scan, map_segment};
 use crate::sys::Volume;
@@ -31,7 +29,7 @@ pub fn holes(volume: &Arc<Volume>, partition: &str, allows_gaps: bool) -> io::Re
     // Until the broker has completed a swap, records that seem to be missing may be in the cleaned segment.
     let is_known = known_end.is_some() && !listing.has_unfinished_swap();
     let rows = if listing.has_unfinished_swap() { Rows::default() } else { rows };
-    let is_compacted = checkpoint(Checkpoint::Cleaner).or(rows.notes.cleaned).is_some();
+    let is_compacted = checkpoint(Checkpoint::Cleaner).is_some() || rows.notes.allow_gaps();
 
     let log_start = if is_known && checkpoints.log_starts_are_certain() {
         let recorded = checkpoint(Checkpoint::LogStart).unwrap_or_default();
@@ -94,14 +92,4 @@ pub(super) fn holes_in(
         holes.extend(border.map_or(verdict.holes, Vec::from));
     }
     Ok(holes)
-}
-
-/// `None` if no list can count in this directory.
-pub(super) fn read_list(volume: &Volume, partition: &str) -> io::Result<Option<(Header, Rows)>> {
-    let Some((topic_id, stamp)) = read_topic_id(volume, partition).zip(read_stamp(volume)?) else {
-        return Ok(None);
-    };
-    let header = Header::new(topic_id, stamp);
-    let file = volume.read(&format!("{partition}/{SEGMENT_LIST}"))?.unwrap_or_default();
-    Ok(Some((header, Rows::decode(&file, header))))
 }

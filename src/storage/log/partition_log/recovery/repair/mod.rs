@@ -12,10 +12,10 @@ use std::ops::Range;
 use std::sync::Arc;
 
 pub use self::holes::holes;
-use self::holes::read_list;
 pub use self::patches::{Patch, patches};
 use crate::log::format::file_names::{SEGMENT_LIST, SegmentFile};
 use crate::log::log_dir::gate;
+use crate::log::log_dir::on_disk::read_list;
 use crate::log::producers::transactions::encode_index;
 use crate::log::segment::scan::map_segment;
 use crate::sys::{DataFile, Map, Volume};

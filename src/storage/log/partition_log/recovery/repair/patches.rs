@@ -4,11 +4,11 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::holes::read_list;
 use crate::log::format::empty::empty_batches;
 use crate::log::format::file_names::SegmentFile;
 use crate::log::format::leader_epochs::Epochs;
 use crate::log::log_dir::on_disk::read_epochs;
+use crate::log::log_dir::on_disk::read_list;
 use crate::log::producers::transactions::{AbortedTransaction, decode_index};
 use crate::log::producers::{Producers, snapshot};
 use crate::log::segment::holes::{Hole, HoleKind};
