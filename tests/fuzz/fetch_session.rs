@@ -92,6 +92,7 @@ const fn partition(key: PartitionKey) -> FetchPartition {
         current_leader_epoch: None,
         last_fetched_epoch: None,
         log_start: Offset::ZERO,
+        clean_end: Offset::ZERO,
         cursor: None,
         sent: None,
     }

@@ -89,7 +89,8 @@
 //! - **F8** A follower that is out of range starts at the leader's log start only if that is above its own LEO, or if its own log has no
 //!   records and begins later; else it truncates by epoch. A leader takes no replica into the ISR that lacks the beginning of its log.
 //! - **F9** A follower that may have missed a tombstone or marker which compaction has removed copies the log again. The leader keeps them
-//!   for a follower that is copying.
+//!   for a follower that is copying. A copy goes on with any leader that has removed them only where the earlier leaders had already
+//!   compacted, from an offset at which no transaction is open.
 //!
 //! - **B1** The marker of a clean shutdown is written after all other data is on the disk, and its removal is synced before the next
 //!   process writes.

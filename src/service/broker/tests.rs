@@ -70,6 +70,7 @@ impl IdleBroker {
             current_leader_epoch: Some(LeaderEpoch(epoch)),
             last_fetched_epoch: None,
             log_start: at(0),
+            clean_end: at(0),
             cursor: None,
             sent: None,
         };

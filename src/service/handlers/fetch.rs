@@ -23,7 +23,7 @@ use super::dispatch::wire::{leader_epoch, text};
 use crate::broker::fetch::session::{FetchPartition, SessionContext, SessionError, SessionRequest};
 use crate::broker::fetch::{self, Content, FetchError, FetchParams, Fetched, Records};
 use crate::client::WEB_UI_CLIENT_ID;
-use crate::log;
+use crate::log::{self, FollowerFetch, Log};
 use crate::metadata::image::ReplicaEntry;
 use crate::protocol::error::ErrorCode;
 use crate::protocol::messages::fetch_request::FetchRequest;
@@ -152,6 +152,7 @@ fn requested_partitions(request: &FetchRequest, uses_ids: bool) -> (Vec<FetchPar
             current_leader_epoch: leader_epoch(partition.current_leader_epoch),
             last_fetched_epoch: leader_epoch(partition.last_fetched_epoch),
             log_start: Offset::new(partition.log_start_offset).unwrap_or_default(),
+            clean_end: Offset::new(partition.clean_end).unwrap_or_default(),
             cursor: None,
             sent: None,
         }));
@@ -312,10 +313,8 @@ impl<'a> ResponseBuilder<'a> {
                     transactions.extend(records.aborted.iter().map(aborted_transaction));
                 }
 
-                let log = records.partition.log();
-                if let Some(copy) = records.copy.filter(|copy| copy.offset < log.removed_end()) {
-                    partition.removed_end = log.removed_end().get();
-                    partition.has_missed_removals = log.has_missed_removals(copy);
+                if let Some(copy) = records.copy {
+                    fill_compaction(partition, records.partition.log(), copy);
                 }
             }
         }
@@ -375,6 +374,19 @@ fn empty_topic(key: &TopicKey) -> FetchedTopic {
     match key {
         TopicKey::Name(name) => FetchedTopic { name: text(name), ..FetchedTopic::default() },
         TopicKey::Id(id) => FetchedTopic { id: id.uuid(), ..FetchedTopic::default() },
+    }
+}
+
+/// Tells a follower that copies a compacted log how far the compaction is ahead of it (rule F9).
+fn fill_compaction(partition: &mut FetchedPartition, log: &Log, copy: FollowerFetch) {
+    if copy.offset < log.removed_end() {
+        partition.removed_end = log.removed_end().get();
+        partition.has_missed_removals = log.has_missed_removals(copy);
+    }
+
+    let cleaned_end = log.cleaned_end();
+    if copy.offset < cleaned_end {
+        partition.cleaned_end = cleaned_end.get();
     }
 }
 

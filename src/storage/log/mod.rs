@@ -65,6 +65,7 @@ pub use partition_log::recovery::damage::Missing;
 pub use partition_log::recovery::repair;
 pub use partition_log::tiering::SegmentSummary;
 pub use partition_log::write::append::AppendResult;
+pub use partition_log::write::clean_copy::LeaderCompaction;
 pub use partition_log::write::set_aside::Diverged;
 pub use partition_log::writer::AppendInfo;
 pub use producers::transactions::AbortedTransaction;

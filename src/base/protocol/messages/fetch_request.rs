@@ -72,6 +72,8 @@ message! {
         pub replica_directory_id: Uuid [17+, tag 0],
         /// The follower's high watermark, the maximum value if not sent.
         pub high_watermark: i64 [18+, tag 1] = i64::MAX,
+        /// ketcd only: the records of this follower need no tombstone or marker before this offset.
+        pub clean_end: i64 [12+, tag 10000],
     }
 
     /// A topic to remove from the session.

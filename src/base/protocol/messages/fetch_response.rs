@@ -60,6 +60,8 @@ message! {
         pub removed_end: i64 [12+, tag 10000],
         /// ketcd only: the follower may lack one of those for its records, and must not append these.
         pub has_missed_removals: bool [12+, tag 10001],
+        /// ketcd only: for a follower that fetches before it, the offset up to which the log is compacted.
+        pub cleaned_end: i64 [12+, tag 10002],
     }
 
     #[derive(Copy)]

@@ -29,6 +29,7 @@ prop_compose! {
             max_bytes,
             replica_directory_id: Uuid::from_u128(directory),
             high_watermark,
+            clean_end: 0,
         }
     }
 }

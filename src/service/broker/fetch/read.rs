@@ -347,7 +347,7 @@ impl<'a> Reader<'a> {
         Range { start: from, end }: Range<Offset>,
         source: Source,
     ) -> Result<Content, FetchError> {
-        let copy = self.note_copy(partition, from);
+        let copy = self.note_copy(partition, from, asked.clean_end);
         let without_records = if from < end { Content::LeftOut } else { Content::Nothing };
         let remaining = self.params.max_bytes.saturating_sub(self.total_bytes);
         if self.total_bytes > 0 && remaining == 0 {
@@ -403,13 +403,14 @@ impl<'a> Reader<'a> {
     }
 
     /// Tells the log how far a follower is that lacks committed records (rule F9).
-    fn note_copy(&self, partition: &Partition, from: Offset) -> Option<FollowerFetch> {
+    fn note_copy(&self, partition: &Partition, from: Offset, clean_end: Offset) -> Option<FollowerFetch> {
         let follower = self.params.follower?.id;
         if from >= partition.log().high_watermark() {
             return None;
         }
 
-        let fetch = FollowerFetch { follower, offset: from, leader_epoch: partition.role().epoch() };
+        let fetch =
+            FollowerFetch { follower, offset: from, leader_epoch: partition.role().epoch(), clean_end };
         partition.log().note_fetch(fetch);
         Some(fetch)
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::log::{AppendError, Diverged, Log, RemovalReason, Unusable};
+use crate::log::{AppendError, Diverged, LeaderCompaction, Log, RemovalReason, Unusable};
 use crate::protocol::error::ErrorCode;
 use crate::protocol::messages::fetch_response::{EpochEndOffset, FetchedPartition};
 use crate::protocol::records::batch;
@@ -25,7 +25,7 @@ pub enum FetchFailure {
     #[error("invalid response from the leader: {0}")]
     InvalidResponse(&'static str),
     #[error(
-        "the leader has removed tombstones or transaction markers that this replica lacks: it copies the log again"
+        "the leader has removed tombstones or transaction markers that this replica may lack: it fetches the affected records again"
     )]
     MissedRemovals,
     /// The leader lacks records that were committed.
@@ -97,16 +97,21 @@ pub fn apply(
         return restart(partition, follower_state.epoch, log_start);
     }
 
+    let compaction = LeaderCompaction {
+        epoch: follower_state.epoch,
+        removed_end: Offset::new(response.removed_end).unwrap_or_default(),
+        cleaned_end: Offset::new(response.cleaned_end).unwrap_or_default(),
+    };
+    if partition.log().must_note_compaction(compaction) {
+        // The next fetch gets the records again, and tells the leader whether a copy can go on (rule F9).
+        let unclean_epoch = partition.unclean_epoch();
+        let noted =
+            partition.follow(follower_state.epoch, |log| log.note_compaction(compaction, unclean_epoch));
+        return noted.map(|done| done.map_err(FetchFailure::from));
+    }
     if response.has_missed_removals {
         partition.note_missed_removals();
         return failed(FetchFailure::MissedRemovals);
-    }
-    if let Some(end) = Offset::new(response.removed_end).filter(|end| *end > Offset::ZERO)
-        && end > partition.log().removed_end()
-    {
-        // The next fetch gets the records again.
-        let raised = partition.follow(follower_state.epoch, |log| log.raise_removed_end(end));
-        return raised.map(|done| done.map_err(FetchFailure::from));
     }
 
     let this = Arc::clone(partition);

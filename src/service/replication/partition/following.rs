@@ -107,7 +107,7 @@ impl Partition {
         assigned.unclean_epoch.max(assigned.reelected_epoch)
     }
 
-    /// Requests a new copy of the log (rule F9).
+    /// Requests a new copy of the records that may lack their tombstone or marker (rule F9).
     pub fn note_missed_removals(&self) {
         self.has_missed_removals.store(true, Ordering::Relaxed);
         self.isr_checks.to_repair.add(self);
@@ -120,9 +120,11 @@ impl Partition {
 
     /// The offset from which on this follower must fetch its records again, if there is one.
     pub fn start_of_repair(&self) -> Option<Offset> {
-        let start = self.log.log_start_offset();
-        if self.has_missed_removals() && start < self.log.log_end_offset() {
-            return Some(start);
+        if self.has_missed_removals() {
+            let start = self.log.start_of_new_copy();
+            if start < self.log.log_end_offset() {
+                return Some(start);
+            }
         }
         self.log.start_of_repair()
     }

@@ -1,23 +1,22 @@
 //! Which followers may have missed tombstones and markers that compaction has removed (rule F9).
 //!
 //! A follower has missed none if it is beyond the last removed one. That alone would never let a new copy end. So a leader remembers the
-//! followers whose copies are complete so far, and its cleaner keeps what they have not reached.
+//! followers whose copies are complete so far, and its cleaner keeps what they have not reached. A new leader does not know them: there,
+//! a follower shows that its copy can go on ([`clean_copy`](super::write::clean_copy)).
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{MappedMutexGuard, MutexGuard};
 
 use super::Log;
-use crate::log::background::io_threads::Work;
-use crate::log::error::Unusable;
 use crate::log::format::offset;
-use crate::types::{BrokerId, LeaderEpoch, MaybeFuture, Offset};
+use crate::log::segment::list::CleanCopy;
+use crate::types::{BrokerId, LeaderEpoch, Offset};
 
 /// A follower without a fetch for this long is absent, and holds nothing back.
 const ABSENT_AFTER: Duration = Duration::from_secs(30);
-/// Neither does one that fetches the same offset for this long.
+/// A follower that fetches the same offset for this long is stuck, so the cleaner stops keeping tombstones for it.
 const STALLED_AFTER: Duration = Duration::from_secs(300);
 
 /// A follower's fetch of committed records.
@@ -26,13 +25,17 @@ pub struct FollowerFetch {
     pub follower: BrokerId,
     pub offset: Offset,
     pub leader_epoch: LeaderEpoch,
+    /// The follower needs no tombstone or marker before this offset: see [`Log::end_of_clean_copy`].
+    pub clean_end: Offset,
 }
 
-/// The decisions. Pure.
+/// Tracks which followers are copying the log, and so which tombstones the cleaner must keep. It does no I/O.
 #[derive(Debug, Default)]
 pub(in crate::log) struct Expiry {
     /// The offset after the last tombstone or marker that is removed.
     pub removed_end: i64,
+    /// The note of this replica's own copy, as in its list.
+    pub clean_copy: Option<CleanCopy>,
     complete: BTreeMap<BrokerId, Progress>,
 }
 
@@ -50,7 +53,8 @@ impl Expiry {
             before.last.offset <= fetch.offset && fetch.leader_epoch <= before.last.leader_epoch.next()
         });
 
-        if continued.is_some() || fetch.offset <= log_start || fetch.offset.get() >= self.removed_end {
+        let needs_no_removed = fetch.offset.max(fetch.clean_end).get() >= self.removed_end;
+        if continued.is_some() || fetch.offset <= log_start || needs_no_removed {
             let stalled = continued.filter(|before| before.last.offset == fetch.offset);
             let advanced_at = stalled.map_or(now, |before| before.advanced_at);
             self.complete.insert(fetch.follower, Progress { last: fetch, fetched_at: now, advanced_at });
@@ -61,7 +65,7 @@ impl Expiry {
         fetch.offset.get() < self.removed_end && !self.complete.contains_key(&fetch.follower)
     }
 
-    /// The offset from which on nothing may expire.
+    /// The lowest offset that a copying follower still needs. Tombstones and markers at or after it must stay.
     pub fn kept_from(&self, now: Duration) -> i64 {
         let is_copying =
             |one: &&Progress| now < one.fetched_at + ABSENT_AFTER && now < one.advanced_at + STALLED_AFTER;
@@ -98,13 +102,8 @@ impl Log {
         self.expiry.lock().as_ref().is_some_and(|expiry| expiry.has_missed(fetch))
     }
 
-    /// Durably takes over the [`Log::removed_end`] of the leader, before its records: this replica may lead later.
-    pub fn raise_removed_end(self: &Arc<Self>, end: Offset) -> MaybeFuture<Result<(), Unusable>> {
-        self.submit_as(Work::Rewrite, move |log, state| {
-            log.writer(state)?;
-            let noted =
-                log.change_list(|rows| rows.notes.removed_end = rows.notes.removed_end.max(Some(end.get())));
-            noted.map(drop).map_err(|error| log.log_dir().write_error("write of the segment list", error))
-        })
+    /// The offset up to which the cleaner has removed all replaced and aborted records; 0 if the log was never compacted.
+    pub fn cleaned_end(&self) -> Offset {
+        offset(self.cleaned_offset().unwrap_or_default())
     }
 }

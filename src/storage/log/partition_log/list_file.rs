@@ -114,6 +114,9 @@ impl Log {
         if let Some(end) = rows.notes.removed_end.filter(|end| *end > self.removed_end().get()) {
             self.lock_expiry().removed(end);
         }
+        if rows.notes.clean_copy != self.clean_copy() {
+            self.lock_expiry().clean_copy = rows.notes.clean_copy;
+        }
         Ok(rows)
     }
 

@@ -146,7 +146,7 @@ impl Writer {
             notes.segment_with_gaps = Some(self.end.base_offset);
         }
         if std::mem::replace(&mut self.noted, notes) != notes {
-            log.append_notes(notes);
+            log.append_notes(Notes { clean_copy: log.clean_copy(), ..notes });
         }
     }
 

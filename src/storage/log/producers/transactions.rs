@@ -100,12 +100,21 @@ pub(in crate::log) struct OngoingTransactions {
     open: BTreeSet<i64>,
     /// First and last offsets of those whose marker may not be committed yet.
     ended: Vec<(i64, i64)>,
+    /// See [`OngoingTransactions::open_since`].
+    open_since: Option<i64>,
 }
 
 impl OngoingTransactions {
     /// Open transactions that begin at these offsets.
     pub fn new(first_offsets: impl IntoIterator<Item = i64>) -> Self {
-        Self { open: first_offsets.into_iter().collect(), ended: Vec::new() }
+        let open: BTreeSet<i64> = first_offsets.into_iter().collect();
+        Self { open_since: open.first().copied(), open, ended: Vec::new() }
+    }
+
+    /// The offset since which some transaction has been open at all times; `None` if none is open. Transactions that ended before
+    /// [`OngoingTransactions::new`] are not known, so the true offset may be lower.
+    pub fn open_since(&self) -> Option<i64> {
+        self.open_since.filter(|_| !self.open.is_empty())
     }
 
     /// First offset of the first open transaction.
@@ -122,6 +131,7 @@ impl OngoingTransactions {
     pub fn apply(&mut self, change: Change) -> Option<AbortedTransaction> {
         match change {
             Change::Began(first_offset) => {
+                self.open_since = self.open_since().or(Some(first_offset));
                 self.open.insert(first_offset);
                 None
             }
@@ -198,8 +208,9 @@ mod tests {
         assert_eq!(undecided.apply(end(1, 5, 9, true)), None);
         assert_eq!(undecided.first(9), Some(5), "the marker at 9 is not committed");
         assert_eq!(undecided.first(10), Some(8));
+        assert_eq!(undecided.open_since(), Some(5), "a cut at 8 would open the first one again");
         let one = undecided.apply(end(2, 8, 11, false)).unwrap();
         assert_eq!((one.first_offset, one.last_stable_offset), (8, 12));
-        assert_eq!(undecided.first(12), None);
+        assert_eq!((undecided.first(12), undecided.open_since()), (None, None));
     }
 }

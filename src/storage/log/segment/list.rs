@@ -71,6 +71,19 @@ pub(in crate::log) struct Notes {
     /// The base offset of the last segment to which a follower has appended after a gap, noted before that.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub segment_with_gaps: Option<i64>,
+    /// Each line with an `epoch` must repeat this note. ketcd 0.6.0 does not keep it true, and ends it with the line that it writes before its
+    /// first append.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub clean_copy: Option<CleanCopy>,
+}
+
+/// How far the leaders had compacted their logs when this replica copied its records from them (rule F9).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::log) struct CleanCopy {
+    /// No record of this log is replaced, deleted or aborted by a record or marker before this offset, even by one that the log has not reached.
+    pub end: i64,
+    /// The epoch of the last leader that `end` allows for.
+    pub leader_epoch: i32,
 }
 
 impl Notes {
@@ -90,6 +103,7 @@ impl Notes {
             removed_end: self.removed_end.or(earlier.removed_end),
             epoch: self.epoch.or(earlier.epoch),
             segment_with_gaps: self.segment_with_gaps.or(earlier.segment_with_gaps),
+            clean_copy: self.clean_copy.or(earlier.clean_copy.filter(|_| self.epoch.is_none())),
         }
     }
 }
@@ -220,6 +234,20 @@ mod tests {
             let rows = Rows::decode(&changed, header(1));
             assert_eq!((rows.len(), rows.has_rest), (good_rows, true), "byte {at}");
         }
+    }
+
+    #[test]
+    fn note_of_a_clean_copy_ends_when_a_version_that_does_not_know_it_appends_records() {
+        let clean_copy = Some(CleanCopy { end: 50, leader_epoch: 3 });
+        let noted = Notes { clean_copy, ..Notes::default() };
+        let after = |later: Notes| {
+            let file = [header(1).encode(), noted.encode(), later.encode()].concat();
+            Rows::decode(&file, header(1)).notes.clean_copy
+        };
+
+        assert_eq!(after(Notes { log_start: Some(1), ..Notes::default() }), clean_copy);
+        assert_eq!(after(Notes { epoch: Some(3), ..noted }), clean_copy);
+        assert_eq!(after(Notes { epoch: Some(3), ..Notes::default() }), None);
     }
 
     #[test]

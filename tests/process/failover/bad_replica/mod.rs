@@ -1,5 +1,6 @@
 //! One bad replica never changes what consumers read (rules S9, F9).
 
+mod copies;
 mod last_copy;
 mod losses;
 mod reassignments;

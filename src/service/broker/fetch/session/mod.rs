@@ -50,6 +50,8 @@ pub struct FetchPartition {
     pub last_fetched_epoch: Option<LeaderEpoch>,
     /// Log start offset of a follower.
     pub log_start: Offset,
+    /// The records of a follower need no tombstone or marker before this offset (rule F9).
+    pub clean_end: Offset,
     /// Where the last read of this partition ended.
     pub cursor: Option<ResumeAt>,
     /// High watermark and log start offset in the last response.

@@ -15,6 +15,7 @@ fn wanted(index: i32, fetch_offset: i64) -> FetchPartition {
         current_leader_epoch: None,
         last_fetched_epoch: None,
         log_start: Offset::ZERO,
+        clean_end: Offset::ZERO,
         cursor: None,
         sent: None,
     }

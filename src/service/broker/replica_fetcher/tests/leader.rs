@@ -163,6 +163,7 @@ impl Leader {
                 current_leader_epoch: leader_epoch(it.current_leader_epoch),
                 last_fetched_epoch: leader_epoch(it.last_fetched_epoch),
                 log_start: Offset::new(it.log_start_offset).unwrap_or_default(),
+                clean_end: Offset::new(it.clean_end).unwrap_or_default(),
                 cursor: None,
                 sent: None,
             })

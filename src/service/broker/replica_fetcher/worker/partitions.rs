@@ -227,6 +227,7 @@ impl Worker {
             last_fetched_epoch: position.last_fetched_epoch.map_or(-1, LeaderEpoch::get),
             log_start_offset: log.log_start_offset().get(),
             max_bytes: self.shared.config.fetch_max_bytes,
+            clean_end: log.end_of_clean_copy(entry.followed.epoch).get(),
             // The high watermark is left out. No leader reads it, and each change would name the partition once more.
             ..FetchPartition::default()
         };

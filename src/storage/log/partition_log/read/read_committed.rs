@@ -86,6 +86,11 @@ impl Log {
         self.undecided.transactions.lock().first_open()
     }
 
+    /// See [`OngoingTransactions::open_since`].
+    pub(in crate::log) fn undecided_since(&self) -> Option<i64> {
+        self.undecided.transactions.lock().open_since()
+    }
+
     /// The present list of segments, to find out with [`Log::has_segments`] whether it has changed since.
     pub fn segments_version(&self) -> SegmentListVersion {
         SegmentListVersion(self.segments())

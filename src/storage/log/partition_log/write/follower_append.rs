@@ -134,6 +134,10 @@ impl Incoming {
         config: &TopicConfig,
         now: Millis,
     ) -> Result<bool, AppendError> {
+        if log.would_outdate_clean_copy(self.current_epoch) {
+            return Ok(false);
+        }
+
         while let Some((header, bytes)) = self.batches.front() {
             let continues = header.base_offset == writer.end.offset;
             if !continues || !writer.has_room(header, bytes.len(), now, config) {
@@ -159,6 +163,10 @@ impl Incoming {
             let expected = offset(end);
             let got = offset(first.base_offset);
             return Err(AppendError::NotContiguous { expected, got });
+        }
+
+        if log.would_outdate_clean_copy(self.current_epoch) {
+            log.forget_clean_copy()?;
         }
 
         while let Some((header, bytes)) = self.batches.pop_front() {
