@@ -107,13 +107,16 @@
 //!   to end.
 //!
 //! - **U1** The leader comes from the ISR, else from the ELR. If every entry of both may have lost data, the last known leader elects the
-//!   registered replica with the most complete log. A broker that is offline may return with its data, so the election waits. Anything else is
-//!   an unclean election, which compares the logs too, and is off by default.
+//!   replica with the most complete log. The last member gives up its entry if it finds that it has lost records. A broker that is offline may
+//!   return with its data, so the election waits for all replicas. After a power failure it waits five minutes for those outside the ISR and
+//!   ELR. Anything else is an unclean election, which compares the logs too, waits for no offline broker, and is off by default.
 //! - **U2** A member that leaves an ISR smaller than `min.insync.replicas` stays eligible (ELR) until the ISR is large enough again, or
 //!   until it may have lost data (KIP-966).
 //! - **U3** While the ISR is large enough, every replica that could be elected is in the leader's maximal ISR.
-//! - **U4** The preferred leader is elected only if it is in the ISR. A reassignment adds replicas, waits until they are in sync, then
-//!   removes. A hand-over that can wait does not go to a broker that recovers logs; a ballot waits only for its own log.
+//! - **U4** The preferred leader is elected only if it is in the ISR, and is not known to lack records that the leader can serve. A reassignment
+//!   adds replicas, waits until they are in sync, then removes. If fewer copies remain, all of them must be in sync, and one must have read
+//!   its whole log and found no damage that a leaving replica could repair.
+//!   A hand-over that can wait does not go to a broker that recovers logs; a ballot waits only for its own log.
 //! - **U5** A broker that shuts down transfers its leaderships and leaves the ISRs first, except those of many idle partitions. No leader adds it again (KIP-841).
 //! - **U6** Before that, it waits for a limited time while a partition has enough in-sync replicas only with it. Its announcement compares the
 //!   registrations of all others, so that two brokers do not count on each other. If all were asked to stop and none comes back, the wait ends early.
