@@ -20,6 +20,8 @@ pub enum OfflineReason {
     Damaged,
     /// The log ends before records that it had.
     Shortened,
+    /// The follower may have missed a tombstone or marker that compaction has removed: it must copy the log again (rule F9).
+    MissedRemovals,
     /// The whole log is gone: its disk was replaced, or its directory was removed.
     Gone,
     /// The log cannot be read now, but its records may be intact after a restart: an entry in the ELR stays (rule U2).
@@ -37,6 +39,9 @@ impl OfflineReason {
         match self {
             Self::Damaged => "committed records are missing or damaged there",
             Self::Shortened => "the end of its log is missing",
+            Self::MissedRemovals => {
+                "it may have missed tombstones or transaction markers, and copies the log again"
+            }
             Self::Gone => "its log is gone",
             Self::Offline => "its log directory is offline",
             Self::NotOpened => "its log cannot be opened",
@@ -47,7 +52,7 @@ impl OfflineReason {
 
     /// Whether the records may be intact.
     pub const fn is_temporary(self) -> bool {
-        !matches!(self, Self::Damaged | Self::Shortened | Self::Gone)
+        !matches!(self, Self::Damaged | Self::MissedRemovals | Self::Shortened | Self::Gone)
     }
 }
 

@@ -189,7 +189,7 @@ fn log_for_election(partition: &Arc<Partition>) -> Option<ComparedLog> {
         (None, _) => compared_log(partition),
         // After a power failure, each replica may lack the end of its log. It goes on with the rest in a moment.
         (
-            Some((OfflineReason::Damaged | OfflineReason::Shortened, _)),
+            Some((OfflineReason::Damaged | OfflineReason::MissedRemovals | OfflineReason::Shortened, _)),
             None | Some(Unusable::EndMissing { .. }),
         ) => None,
         (Some(_), _) => Some(ComparedLog::OFFLINE),

@@ -39,6 +39,7 @@ async fn deleted_key_does_not_return_with_a_replica_that_has_missed_its_tombston
     .await;
 
     brokers.restart(1).await;
+    brokers.at(1).wait_for_line(0, "it may have missed tombstones");
     brokers.until_in_sync("t").await;
     assert!(brokers.stop(2).success());
     let consumed =

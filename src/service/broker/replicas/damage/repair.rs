@@ -66,7 +66,7 @@ impl Repair {
                 }
                 return;
             }
-            Step::GoOffline => return self.go_offline(),
+            Step::GoOffline => return self.go_offline(fault.cause),
             Step::Rejoin => return self.rejoin_uncut(fault).await,
             Step::Cut => self.cut(fault.cause, agreed_from.unwrap_or(fault.from)).await,
             Step::GiveUpEnd => self.give_up_end().await,
@@ -159,8 +159,13 @@ impl Repair {
         }
     }
 
-    fn go_offline(&self) {
-        drop(self.partition.take_offline(OfflineReason::Damaged));
+    fn go_offline(&self, cause: Cause) {
+        let reason = if cause == Cause::MissedRemovals {
+            OfflineReason::MissedRemovals
+        } else {
+            OfflineReason::Damaged
+        };
+        drop(self.partition.take_offline(reason));
     }
 
     async fn cut(&mut self, cause: Cause, from: Offset) -> Result<(), Unusable> {
@@ -226,7 +231,7 @@ impl Repair {
         // A log that was opened again after a failed cut has forgotten its hole, or has stayed closed because of it.
         let log = self.partition.log();
         if log.settled().await.is_err_and(|error| error.is_damage()) {
-            return self.go_offline();
+            return self.go_offline(Cause::HoleInClosedLog);
         }
         if fault.cause == Cause::Hole && log.holes().is_empty() {
             let _ = log.check_offsets(fault.from.get()..fault.from.get() + 1).await;
