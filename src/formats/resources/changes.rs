@@ -9,6 +9,7 @@ use super::current::Current;
 use super::owners::{Edits, Owners, stored};
 use super::plan::{Change, Plan, Step, alter_same_topic, hold_back_dependents};
 use crate::client::BrokerConn;
+use crate::client::admin::replicas::Candidate;
 use crate::client::admin::{AdminError, acls, configs, quotas, replicas, topics, users};
 use crate::protocol::error::ErrorCode;
 use crate::types::ids::encode_uuid;
@@ -143,9 +144,10 @@ async fn validate_request(
         Step::CreateTopic(..) => create_topics(peer, changes, true).await.map(drop),
         Step::Partitions(topic, total) => topics::extend(peer, &topic, total, true).await,
         Step::Replicas { topic, replicas, .. } => {
-            let topic = present.topics.get(&topic);
-            first.error =
-                topic.and_then(|it| replicas::place(&it.replicas, &present.brokers, Some(replicas)).err());
+            if let Some(topic) = present.topics.get(&topic) {
+                let brokers = Candidate::enough_for(replicas, &present.brokers, &topic.replicas, peer).await;
+                first.error = replicas::place(&topic.replicas, &brokers, Some(replicas)).err();
+            }
             if first.error.is_some() { Ok(()) } else { topics::check_may_reassign(peer).await }
         }
         Step::Config(resource, _) => configs::validate(peer, &resource, config_values(changes)).await,
@@ -278,12 +280,12 @@ async fn set_replicas(
     let Some(topic) = present.topics.get(name) else {
         return Ok(Err("the topic was deleted meanwhile".to_owned()));
     };
+    let brokers = Candidate::enough_for(factor, &present.brokers, &topic.replicas, peer).await;
     let unhealthy = replicas::Unhealthy::of(name, peer).await?;
-    let placed =
-        match replicas::place_keeping_healthy(&topic.replicas, &present.brokers, Some(factor), &unhealthy) {
-            Ok(placed) => placed,
-            Err(why) => return Ok(Err(why)),
-        };
+    let placed = match replicas::place_keeping_healthy(&topic.replicas, &brokers, Some(factor), &unhealthy) {
+        Ok(placed) => placed,
+        Err(why) => return Ok(Err(why)),
+    };
     let moves = placed
         .into_iter()
         .filter(|(partition, _)| topic.replicas.get(partition).is_some_and(|old| old.len() != factor));

@@ -1,13 +1,16 @@
 //! Chooses the replicas of a topic's partitions for another replication factor or other brokers.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+
+use serde::de::DeserializeOwned;
 
 use super::configs::{self, Resource};
 use super::{AdminError, topic_name};
 use crate::client::BrokerConn;
 use crate::client::messages::metadata_request::MetadataRequestTopic;
 use crate::client::messages::{DescribeConfigsRequest, MetadataRequest, MetadataResponse};
-use crate::client::reports::{DAMAGED, NODES};
+use crate::client::reports::{DAMAGED, NODES, OFFLINE_BROKERS, Report};
 use crate::types::Location;
 
 pub const MIN_IN_SYNC: &str = "min.insync.replicas";
@@ -22,19 +25,9 @@ pub struct Candidate {
 impl Candidate {
     /// The brokers of `metadata`, with the nodes that `peer` knows. It may be of an earlier version, or refuse the user: then they have none.
     pub async fn all_in(metadata: &MetadataResponse, peer: &mut BrokerConn) -> Vec<Self> {
-        let mut nodes = BTreeMap::<i32, String>::new();
-        // A broker reports only under its own id, which a connection does not tell.
-        let all = metadata
-            .brokers
-            .iter()
-            .map(|broker| Resource::Broker(broker.node_id.0).query(Some(&[NODES.name])));
-        if let Ok(response) =
-            peer.call(&DescribeConfigsRequest::default().with_resources(all.collect())).await
-        {
-            let mut values =
-                response.results.iter().flat_map(|result| &result.configs).flat_map(|entry| &entry.value);
-            nodes = values.find_map(|value| NODES.decode(value).ok()).unwrap_or_default();
-        }
+        let running = metadata.brokers.iter().map(|broker| broker.node_id.0).collect();
+        let mut nodes = ask(peer, running, NODES).await.unwrap_or_default();
+
         let brokers = metadata.brokers.iter().map(|broker| {
             let id = broker.node_id.0;
             let rack = broker.rack.as_ref().map(ToString::to_string);
@@ -42,6 +35,41 @@ impl Candidate {
         });
         brokers.collect()
     }
+
+    /// The brokers for a topic with the `current` replicas that is to have `factor` of them. If the `running` brokers are too few, offline
+    /// ones are added, and the reassignment waits for those.
+    pub async fn enough_for(
+        factor: usize,
+        running: &[Self],
+        current: &BTreeMap<i32, Vec<i32>>,
+        peer: &mut BrokerConn,
+    ) -> Vec<Self> {
+        let missing = factor.saturating_sub(running.len());
+        if missing == 0 {
+            return running.to_vec();
+        }
+
+        let ids: Vec<_> = running.iter().map(|broker| broker.id).collect();
+        let mut offline = ask(peer, ids.clone(), OFFLINE_BROKERS).await.unwrap_or_default();
+        offline.retain(|id| !ids.contains(id));
+        // A broker that has replicas already keeps them, which saves their copies.
+        offline.sort_by_key(|id| Reverse(current.values().filter(|replicas| replicas.contains(id)).count()));
+
+        // Each partition needs all of these brokers, so their locations decide nothing.
+        let added = offline.into_iter().take(missing).map(|id| Self { id, location: Location::default() });
+        running.iter().cloned().chain(added).collect()
+    }
+}
+
+/// Reads a report of `peer`, which is one of the `running` brokers. `None` if it is of an earlier version, or refuses the user.
+async fn ask<T: DeserializeOwned>(peer: &mut BrokerConn, running: Vec<i32>, report: Report<T>) -> Option<T> {
+    // A broker reports only under its own id, which a connection does not tell.
+    let all = running.into_iter().map(|id| Resource::Broker(id).query(Some(&[report.name])));
+    let request = DescribeConfigsRequest::default().with_resources(all.collect());
+    let response = peer.call(&request).await.ok()?;
+
+    let entries = response.results.iter().flat_map(|result| &result.configs);
+    entries.flat_map(|entry| &entry.value).find_map(|value| report.decode(value).ok())
 }
 
 /// The replicas of a topic that a lower replication factor removes first. Each is a partition index with a broker id.

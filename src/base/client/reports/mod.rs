@@ -59,6 +59,8 @@ pub const WARNINGS: Report<Vec<Problem>> = Report::new("ketcd.warnings");
 pub const STATUS: Report<Status> = Report::new("ketcd.status");
 /// The nodes of all registered brokers that have one, by their ids. Earlier versions lack this entry.
 pub const NODES: Report<BTreeMap<i32, String>> = Report::new("ketcd.nodes");
+/// The brokers that are offline or shutting down, and that may get new replicas. Earlier versions lack this entry.
+pub const OFFLINE_BROKERS: Report<Vec<i32>> = Report::new("ketcd.offline.brokers");
 /// Its stray logs.
 pub const STRAYS: Report<Vec<StrayLog>> = Report::new("ketcd.strays");
 /// The deleted topics that can be undeleted.

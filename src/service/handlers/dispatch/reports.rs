@@ -4,11 +4,12 @@ use std::sync::LazyLock;
 
 use serde::Serialize;
 
+use crate::broker::admin::assignment::Hosts;
 use crate::broker::election::{by_logs, damaged};
 use crate::broker::{Broker, links};
 use crate::client::reports::{
-    DAMAGED, DELETED_TOPICS, HOLES, LINK, LOGS, LOSSES, NODES, PROBLEMS, REMOVALS, RESTORED_LOGS,
-    RESTORED_REPLICAS, Report, STATUS, STRAYS, WARNINGS,
+    DAMAGED, DELETED_TOPICS, HOLES, LINK, LOGS, LOSSES, NODES, OFFLINE_BROKERS, PROBLEMS, REMOVALS,
+    RESTORED_LOGS, RESTORED_REPLICAS, Report, STATUS, STRAYS, WARNINGS,
 };
 use crate::config::key::Kind;
 use crate::config::{ConfigRow, ConfigSource};
@@ -43,6 +44,11 @@ pub static BROKER_REPORTS: LazyLock<Vec<BrokerReport>> = LazyLock::new(|| {
             NODES,
             |broker| broker.reports.nodes(),
             "The node (broker.node) of each registered broker that has one, as JSON; not a setting",
+        ),
+        BrokerReport::new(
+            OFFLINE_BROKERS,
+            |broker| Hosts::of(&broker.image()).offline().map(|id| id.get()).collect(),
+            "The offline brokers that may get new replicas, as JSON; not a setting",
         ),
         BrokerReport::new(
             STRAYS,

@@ -121,6 +121,9 @@ async fn moves(cluster: &mut Cluster, topic: &str, args: &ReassignArgs) -> Outco
                 .at(cluster.address())
                 .help("list the brokers: ketcd cluster brokers"));
         }
+        if let Some(factor) = args.replication_factor.filter(|_| args.brokers.is_empty()) {
+            candidates = Candidate::enough_for(factor, &candidates, &current, &mut cluster.first).await;
+        }
         let unhealthy = Unhealthy::of(topic, &mut cluster.first).await?;
         replicas::place_keeping_healthy(&current, &candidates, args.replication_factor, &unhealthy)
             .map_err(Error::invalid)?
