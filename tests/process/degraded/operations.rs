@@ -26,6 +26,49 @@ struct Operation {
 enum Remedy {
     /// Start a fourth broker, and repeat the operation.
     AddBroker,
+    /// End the fault, and repeat the operation when the cluster is healthy. The fault then begins again.
+    Recover,
+}
+
+enum Fault {
+    StoppedBroker,
+    /// Broker 3 has its logs on this disk.
+    FullDisk(MemoryDisk),
+    SilentEtcdMember,
+}
+
+impl Fault {
+    async fn begin(&self, cluster: &mut Cluster) {
+        match self {
+            Self::StoppedBroker => assert!(cluster.stop(3).success()),
+            Self::FullDisk(disk) => {
+                let mut filler = std::fs::File::create(disk.path().join("filler")).unwrap();
+                while filler.write_all(&[0; 1 << 16]).is_ok() {}
+                eventually("health reports the full disk", async || {
+                    health(cluster).stdout.contains("log_directory_full")
+                })
+                .await;
+            }
+            Self::SilentEtcdMember => cluster.etcd.member(0).freeze(),
+        }
+    }
+
+    async fn end(&self, cluster: &mut Cluster) {
+        match self {
+            Self::StoppedBroker => cluster.restart(3).await,
+            Self::FullDisk(disk) => std::fs::remove_file(disk.path().join("filler")).unwrap(),
+            Self::SilentEtcdMember => cluster.etcd.member(0).thaw(),
+        }
+        eventually("the cluster is healthy", async || {
+            let health = health(cluster);
+            if health.code == 0 { Ok(()) } else { Err(health.stdout) }
+        })
+        .await;
+    }
+}
+
+fn health(cluster: &Cluster) -> CommandOutput {
+    cluster.brokers[&1].run(&["cluster", "health", "-o", "json"])
 }
 
 const fn works(command: &'static str, shown_by: &'static str, shows: &'static str) -> Operation {
@@ -57,8 +100,13 @@ const OPERATIONS: &[Operation] = &[
     works("quota set --user alice producer_byte_rate=4096", "quota list", "alice"),
     works("apply -f $FOLDER/topics.yaml --yes", "topic describe applied", "replication factor 3"),
     prints("export", "applied"),
+    prints("topic describe single", "replication factor 3"),
     prints("txn list -o json", "[]"),
-    works("cluster elect", "topic consume orders --from start -e", "third"),
+    Operation {
+        command: "cluster elect",
+        effect: ("topic consume orders --from start -e", "third"),
+        advice: &[("repeat the election when that replica is in sync again", Remedy::Recover)],
+    },
     works("cluster drain 3", "meta get config $ETCD", "ketcd.draining"),
     works("cluster drain 3 --undo", "topic consume orders --from start -e", "third"),
     works("meta backup $FOLDER/backups $ETCD", "meta get topics/name $ETCD", "orders"),
@@ -80,13 +128,17 @@ metadata: {name: single}
 spec: {replicas: 3}
 ";
 
-/// Starts a cluster with the topics of [`OPERATIONS`]. Broker 3 has its logs in `third_disk`, if that is given.
-async fn start(etcds: usize, third_disk: Option<&Path>) -> Option<Cluster> {
+/// Starts a cluster with the topics of [`OPERATIONS`], in which `fault` is possible.
+async fn start(fault: &Fault) -> Option<Cluster> {
     let settings = vec!["delete.undo.ms=1h".to_owned(), "group.initial.rebalance.delay.ms=0".to_owned()];
+    let etcds = if matches!(fault, Fault::SilentEtcdMember) { 3 } else { 1 };
     let options = Options { brokers: 2, etcds, settings, ..Options::default() };
     let mut cluster = or_skip(Cluster::start(options).await)?;
-    if let Some(disk) = third_disk {
-        std::os::unix::fs::symlink(disk, cluster.data_of(3)).unwrap();
+
+    if let Fault::FullDisk(disk) = fault {
+        let logs = disk.path().join("logs");
+        std::fs::create_dir(&logs).unwrap();
+        std::os::unix::fs::symlink(logs, cluster.data_of(3)).unwrap();
     }
     cluster.add(3).await;
 
@@ -111,78 +163,64 @@ fn run(cluster: &Cluster, folder: &Path, command: &str) -> CommandOutput {
     program::run_with(&line.split(' ').collect::<Vec<_>>(), "record\n")
 }
 
-/// Runs an operation, and follows the advice if it is refused. The error describes a failure without acceptable advice.
-async fn carry_out(cluster: &mut Cluster, folder: &Path, operation: &Operation) -> Result<(), String> {
-    let mut output = run(cluster, folder, operation.command);
-    let advice = operation.advice.iter().find(|(words, _)| output.code != 0 && output.stderr.contains(words));
-    if let Some((_, Remedy::AddBroker)) = advice {
-        cluster.add(4).await;
-        output = run(cluster, folder, operation.command);
-    }
+/// Runs an operation. If it is refused with advice, follows that advice and runs it again.
+async fn carry_out(
+    cluster: &mut Cluster,
+    folder: &Path,
+    fault: &Fault,
+    operation: &Operation,
+) -> CommandOutput {
+    let first = run(cluster, folder, operation.command);
+    let advice = operation.advice.iter().find(|(words, _)| first.code != 0 && first.stderr.contains(words));
 
-    if output.code != 0 {
-        return Err(format!(
-            "ketcd {} exits with {}:\n{}{}",
-            operation.command, output.code, output.stdout, output.stderr
-        ));
+    match advice {
+        None => first,
+        Some((_, Remedy::AddBroker)) => {
+            cluster.add(4).await;
+            run(cluster, folder, operation.command)
+        }
+        Some((_, Remedy::Recover)) => {
+            fault.end(cluster).await;
+            let repeated = run(cluster, folder, operation.command);
+            fault.begin(cluster).await;
+            repeated
+        }
     }
-    Ok(())
 }
 
-async fn all_operations_work(mut cluster: Cluster) {
+async fn all_operations_work_under(fault: &Fault) {
     let folder = directory();
     std::fs::write(folder.path().join("password"), "secret").unwrap();
     std::fs::write(folder.path().join("topics.yaml"), TOPICS_FILE).unwrap();
+    let Some(mut cluster) = start(fault).await else { return };
+    fault.begin(&mut cluster).await;
 
-    let mut failures = Vec::new();
     for operation in OPERATIONS {
-        if let Err(failure) = carry_out(&mut cluster, folder.path(), operation).await {
-            eprintln!("{failure}");
-            failures.push(failure);
-            continue;
-        }
+        let command = operation.command;
+        let output = carry_out(&mut cluster, folder.path(), fault, operation).await;
+        assert_eq!(output.code, 0, "ketcd {command}\n{}{}", output.stdout, output.stderr);
 
         let (shown_by, shows) = operation.effect;
-        eventually(&format!("the effect of ketcd {} shows", operation.command), async || {
+        eventually(&format!("the effect of ketcd {command} shows"), async || {
             let output = run(&cluster, folder.path(), shown_by);
             if output.stdout.contains(shows) { Ok(()) } else { Err(output.stdout + &output.stderr) }
         })
         .await;
     }
-    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn operations_work_while_a_broker_is_stopped() {
-    let Some(mut cluster) = start(1, None).await else { return };
-
-    assert!(cluster.stop(3).success());
-
-    all_operations_work(cluster).await;
+    all_operations_work_under(&Fault::StoppedBroker).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn operations_work_while_a_disk_is_full() {
     let Some(disk) = or_skip(MemoryDisk::mount("96m")) else { return };
-    let logs = disk.path().join("logs");
-    std::fs::create_dir(&logs).unwrap();
-    let Some(cluster) = start(1, Some(&logs)).await else { return };
-
-    let mut filler = std::fs::File::create(disk.path().join("filler")).unwrap();
-    while filler.write_all(&[0; 1 << 16]).is_ok() {}
-    eventually("health reports the full disk", async || {
-        cluster.brokers[&1].run(&["cluster", "health", "-o", "json"]).stdout.contains("log_directory_full")
-    })
-    .await;
-
-    all_operations_work(cluster).await;
+    all_operations_work_under(&Fault::FullDisk(disk)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn operations_work_while_the_first_member_of_etcd_is_silent() {
-    let Some(mut cluster) = start(3, None).await else { return };
-
-    cluster.etcd.member(0).freeze();
-
-    all_operations_work(cluster).await;
+    all_operations_work_under(&Fault::SilentEtcdMember).await;
 }

@@ -31,8 +31,9 @@ use super::keys::{Key, Keys, Record};
 use super::txn::{Guard, GuardedTxn, Operation, Stored, TxnOutcome};
 use crate::types::random;
 
-/// How long a change waits until this broker's image contains it, unless a response of etcd may take longer.
-const VISIBLE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a change waits until this broker's image contains it, unless a response of etcd may take longer. If the watch is on a
+/// member of etcd that has become silent, it needs about five seconds to notice that and to move to another member.
+const VISIBLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a change is tried while its key stays the same, but something else that it relies on changes or is missing.
 const ATTEMPTS: u32 = 30;
 /// How often, and at which interval, a key is read after a lost response.

@@ -2,7 +2,7 @@ use super::*;
 use crate::metadata::image::{ConfigEntity, TopicImage};
 use crate::metadata::keys::{ConfigValue, TopicValue};
 use crate::metadata::txn::builders::tests::script;
-use crate::types::{LeaderEpoch, TopicId, TopicName};
+use crate::types::{BrokerId, LeaderEpoch, TopicId, TopicName};
 
 fn id() -> TopicId {
     "ASNFZ4mrze_-3LqYdlQyEA".parse().unwrap()

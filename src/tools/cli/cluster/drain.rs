@@ -70,8 +70,8 @@ pub async fn run(args: DrainArgs) -> Outcome {
     let mut cluster = connect(&args.common.connect).await?;
     let broker = args.broker;
     let replicas = args.replicas;
-    // A stopped broker can be emptied too: the new replicas copy from the leaders.
-    let may_be_stopped = replicas && (!args.dry_run || replicas_on(cluster.all_topics().await?, broker) > 0);
+    // A stopped broker can be drained too. It takes no leaderships when it returns, and new replicas copy from the leaders.
+    let may_be_stopped = (replicas && !args.dry_run) || replicas_on(cluster.all_topics().await?, broker) > 0;
     let is_running = cluster.brokers().await?.contains(&broker);
     // For --undo, the cluster itself refuses a broker that it does not know.
     if !is_running && !may_be_stopped && !args.undo {
