@@ -24,7 +24,8 @@ pub struct SegmentListVersion(Option<Arc<Vec<Arc<Segment>>>>);
 /// The transactions of a log whose outcome is not committed.
 #[derive(Debug)]
 pub(in crate::log) struct UnstableOffsets {
-    transactions: Mutex<OngoingTransactions>,
+    /// `None` until the log has a transaction, because most logs never get one.
+    transactions: Mutex<Option<Box<OngoingTransactions>>>,
     /// A lower bound of their first offset; `i64::MAX` if there are none.
     from: AtomicI64,
 }
@@ -32,7 +33,7 @@ pub(in crate::log) struct UnstableOffsets {
 impl UnstableOffsets {
     pub fn new(first: Option<i64>) -> Self {
         Self {
-            transactions: Mutex::new(OngoingTransactions::new(first)),
+            transactions: Mutex::new(first.map(|first| Box::new(OngoingTransactions::new([first])))),
             from: first.unwrap_or(i64::MAX).into(),
         }
     }
@@ -52,7 +53,7 @@ impl Log {
 
     fn first_undecided_before(&self, high_watermark: Offset) -> Offset {
         let mut undecided = self.undecided.transactions.lock();
-        let first = undecided.first(high_watermark.get()).unwrap_or(i64::MAX);
+        let first = undecided.as_mut().and_then(|all| all.first(high_watermark.get())).unwrap_or(i64::MAX);
         self.undecided.from.store(first, Ordering::Release);
         drop(undecided);
         offset(first).max(self.log_start_offset()).min(high_watermark)
@@ -60,7 +61,8 @@ impl Log {
 
     /// Applies a change of a transaction, before the batch is published. Returns the transaction if it was aborted.
     pub(in crate::log) fn change_transactions(&self, change: Change) -> Option<AbortedTransaction> {
-        let mut undecided = self.undecided.transactions.lock();
+        let mut locked = self.undecided.transactions.lock();
+        let undecided = locked.get_or_insert_default();
         if let Change::Began(first_offset) = change {
             self.undecided.from.fetch_min(first_offset, Ordering::AcqRel);
         }
@@ -74,21 +76,21 @@ impl Log {
     }
 
     /// Replaces the undecided transactions, when the log is opened or truncated.
-    pub(in crate::log) fn set_undecided(&self, transactions: OngoingTransactions) {
+    pub(in crate::log) fn set_undecided(&self, mut transactions: OngoingTransactions) {
         let mut undecided = self.undecided.transactions.lock();
-        *undecided = transactions;
-        let first = undecided.first(self.high_watermark().get());
+        let first = transactions.first(self.high_watermark().get());
+        *undecided = first.is_some().then(|| Box::new(transactions));
         self.undecided.from.store(first.unwrap_or(i64::MAX), Ordering::Release);
     }
 
     /// First offset of the first open transaction.
     pub(in crate::log) fn first_undecided(&self) -> Option<i64> {
-        self.undecided.transactions.lock().first_open()
+        self.undecided.transactions.lock().as_ref()?.first_open()
     }
 
     /// See [`OngoingTransactions::open_since`].
     pub(in crate::log) fn undecided_since(&self) -> Option<i64> {
-        self.undecided.transactions.lock().open_since()
+        self.undecided.transactions.lock().as_ref()?.open_since()
     }
 
     /// The present list of segments, to find out with [`Log::has_segments`] whether it has changed since.
@@ -125,7 +127,7 @@ impl Log {
 
     #[cfg(test)]
     pub(in crate::log) fn ended_transactions(&self) -> usize {
-        self.undecided.transactions.lock().ended_count()
+        self.undecided.transactions.lock().as_ref().map_or(0, |all| all.ended_count())
     }
 }
 
