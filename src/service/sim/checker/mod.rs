@@ -80,7 +80,7 @@ impl Checker {
     }
 
     /// The smallest and the largest `min.insync.replicas` so far.
-    fn mins(&self) -> MinIsrRange {
+    pub fn mins(&self) -> MinIsrRange {
         let least = self.mins.iter().copied().min().unwrap_or(1);
         MinIsrRange { least, most: self.mins.iter().copied().max().unwrap_or(least) }
     }

@@ -42,8 +42,7 @@ impl Process {
             if replica.log.scrubbed.is_some() && !election_of(&image, partition).is_some_and(is_needed) {
                 replica.repair(&image, me.id, context);
             }
-            let rules = context.topic.election();
-            if let Some(change) = settle_restored(&image, replica, me, rules, context) {
+            if let Some(change) = settle_restored(&image, replica, me, context) {
                 replica.campaign.under_way = true;
                 changes.push((change, Purpose::Ballot));
                 continue;
@@ -56,7 +55,7 @@ impl Process {
             if let Some(change) = replica.propose(&image, &self.links, context) {
                 changes.push((change, Purpose::Isr(replica.leading().unwrap().epoch)));
             }
-            if let Some(ballot) = campaign(&image, replica, me, rules, context)
+            if let Some(ballot) = campaign(&image, replica, me, context.topic.election(), context)
                 && !replica.is_rolled_back(replica.seen.0)
             {
                 replica.campaign.under_way = true;
@@ -118,7 +117,8 @@ impl Process {
             if !state.replicas.contains(&self.id) {
                 let Some(gone) = self.replicas.get_mut(&partition) else { continue };
                 gone.step_down(context);
-                if self.departing.insert(partition) {
+                // The partition may have moved here after the backup, and this log may be the most complete one (rule E18).
+                if !image.is_from_backup(topic, state) && self.departing.insert(partition) {
                     let epoch = state.partition_epoch;
                     let txn = partitions_unchanged(keys(), topic_id(), &[(partition, epoch)]);
                     self.ask(Pending::Departure(partition, epoch), Request::Txn(txn), context);
@@ -333,7 +333,6 @@ fn settle_restored(
     image: &ClusterImage,
     replica: &Replica,
     me: ReplicaEntry,
-    rules: ElectionRules,
     context: &Context<'_>,
 ) -> Option<PartitionChange> {
     if replica.campaign.under_way || context.now < replica.campaign.not_before {
@@ -342,8 +341,8 @@ fn settle_restored(
     let topic = topic_id();
     let partition = replica.partition;
     let logs = context.logs.get(&partition)?;
-    let elected =
-        restored::elect(image.at(topic, partition), ElectionRules { unclean: false, ..rules }, logs)?;
+    let rules = ElectionRules { min_insync_replicas: context.held_min_isr, unclean: false };
+    let elected = restored::elect(image.at(topic, partition), rules, logs)?;
     (elected.value.value.leader == Some(me)).then_some(elected)
 }
 

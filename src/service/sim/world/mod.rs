@@ -311,6 +311,7 @@ impl World {
         let logs = self.logs_to_compare();
         let leaderless_logs = self.leaderless_logs(id);
         let holes = self.known_holes(id);
+        let held_min_isr = self.checker.mins().least;
         let node = self.nodes.get_mut(&id).unwrap();
         let Node { process, disk, .. } = node;
         let Some(process) = process.as_mut().filter(|process| life.is_none_or(|life| process.life == life))
@@ -322,6 +323,7 @@ impl World {
             topic: self.topic,
             etcd_state: &self.etcd.state,
             logs,
+            held_min_isr,
             leaderless_logs,
             holes,
             random: &mut self.random,

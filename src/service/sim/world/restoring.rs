@@ -91,7 +91,8 @@ impl World {
                 }
             }
             for (partition, state) in (0..).zip(&topic.partitions) {
-                if image.is_from_backup(topic, state) && !state.replicas.contains(&process.id) {
+                let has_log = process.replicas.contains_key(&partition);
+                if image.is_from_backup(topic, state) && !state.replicas.contains(&process.id) && !has_log {
                     logs.entry(partition).or_default().insert(process.id, ComparedLog::NONE);
                 }
             }
