@@ -36,6 +36,7 @@ impl Log {
     }
 
     /// Blocks this thread for `pause`. Returns false as soon as the broker stops.
+    #[allow(clippy::disallowed_methods, reason = "the pause limits a rate, and waits for no event")]
     fn sleep_unless_stopped(&self, mut pause: Duration) -> bool {
         while !self.log_dir().stopped.load(Ordering::Acquire) {
             if pause.is_zero() {
