@@ -80,7 +80,7 @@ const fn prints(command: &'static str, shows: &'static str) -> Operation {
     works(command, command, shows)
 }
 
-/// Later operations build on earlier ones. The topics `orders`, `shrunk` and `doomed` have three replicas, and `single` has one.
+/// Later operations build on earlier ones. The topics `orders`, `shrunk` and `doomed` have three records, and `single` has one replica.
 const OPERATIONS: &[Operation] = &[
     works("topic create fresh -p 3 -r 3", "topic describe fresh", "3 partitions  replication factor 3"),
     works("topic produce fresh", "topic consume fresh --from start -e", "record"),
@@ -144,7 +144,10 @@ async fn start(fault: &Fault) -> Option<Cluster> {
 
     client::create_on(&cluster.answering(), client::assigned_topic("single", &[&[1]])).await;
     for topic in ["orders", "shrunk", "doomed"] {
-        client::create_on(&cluster.answering(), client::assigned_topic(topic, &[&[3, 1, 2]])).await;
+        // A full disk frees space by making the deletions of its own topics final.
+        let avoids_full_disk = topic == "doomed" && matches!(fault, Fault::FullDisk(_));
+        let replicas: &[i32] = if avoids_full_disk { &[1, 2] } else { &[3, 1, 2] };
+        client::create_on(&cluster.answering(), client::assigned_topic(topic, &[replicas])).await;
         cluster.brokers[&1].run_with(&["topic", "produce", topic], "first\nsecond\nthird\n").ok();
     }
     Some(cluster)

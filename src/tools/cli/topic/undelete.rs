@@ -54,7 +54,7 @@ pub async fn run(args: UndeleteArgs) -> Outcome {
         [] => {
             return Err(Error::failure(format!("no deleted topic {:?} is kept", args.topic))
                 .help("list the deleted topics: ketcd topic list --deleted")
-                .help("topics are kept only if delete.undo.ms was set when they were deleted"));
+                .help("topics are kept only if delete.undo.ms was set when they were deleted, and only while their disks have space"));
         }
         several => {
             let error = Error::failure(format!(
