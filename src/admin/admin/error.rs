@@ -133,7 +133,7 @@ const fn remedy_of(error: ErrorCode) -> Option<&'static str> {
             Some("fewer replicas are in sync than min.insync.replicas asks for: ketcd cluster health")
         }
         ErrorCode::PreferredLeaderNotAvailable => Some(
-            "repeat the election when that replica is in sync again; ketcd cluster health says what it needs",
+            "repeat the election when the preferred replica is in sync again; ketcd cluster health says what it needs",
         ),
         ErrorCode::InvalidConfig => Some("what a key means and allows: ketcd config explain KEY"),
         ErrorCode::SecurityDisabled => {

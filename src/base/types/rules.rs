@@ -108,7 +108,7 @@
 //!
 //! - **U1** The leader comes from the ISR, else from the ELR. If every entry of both may have lost data, the last known leader elects the
 //!   replica with the most complete log. The last member gives up its entry if it finds that it has lost records. A broker that is offline may
-//!   return with its data, so the election waits for all replicas. After a power failure it waits five minutes for those outside the ISR and
+//!   return with its data, so the election waits for all replicas. After a power failure it waits five minutes for replicas outside the ISR and
 //!   ELR. Anything else is an unclean election, which compares the logs too, waits for no offline broker, and is off by default.
 //! - **U2** A member that leaves an ISR smaller than `min.insync.replicas` stays eligible (ELR) until the ISR is large enough again, or
 //!   until it may have lost data (KIP-966).

@@ -70,8 +70,8 @@ pub fn ending(
     remaining.contains(&me).then_some(DeletionStep::Removed)
 }
 
-/// Whether a topic may have had logs before the registration with the epoch `since`. Broker epochs are revisions of etcd, so that of any broker at
-/// the topic's creation can show that the topic is newer.
+/// Whether a topic may have had logs before the registration with the epoch `since`. Broker epochs are revisions of etcd. So the
+/// topic is newer if any of its brokers had that epoch, or a later one, when the topic was created.
 fn may_have_older_logs(topic: &TopicValue, since: BrokerEpoch) -> bool {
     let has_adopted_logs = topic.leader_epoch.get() > 0;
     let is_newer =

@@ -1,8 +1,9 @@
 //! Chooses the brokers for the replicas of new partitions. It does no I/O.
 //!
-//! The preferred leaders are chosen first, in turn. Each follower then goes to a rack and a node that its partition does not use yet, and
-//! among those to the broker with the fewest replicas of the topic. So six partitions with three replicas give each of six brokers one
-//! leadership and three replicas. The caller chooses the first leader, so that topics with one partition do not all use the same broker.
+//! The preferred leaders are chosen first, in turn. Each follower then goes to a rack and a node that its partition does not use yet. If
+//! several brokers qualify, the one with the fewest replicas of the topic wins. For example, six partitions with three replicas give
+//! each of six brokers one leadership and three replicas. The caller chooses the first leader, so that topics with one partition do not all
+//! use the same broker.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -63,7 +64,7 @@ pub fn place(
 
 /// The brokers that take turns in getting the replicas of one topic, and what each of them has got so far.
 pub struct Round<'c> {
-    /// Neighbours are in different racks and on different nodes, as far as the sizes of those allow.
+    /// Neighbours are in different racks and on different nodes, as far as the numbers of brokers in the racks and on the nodes allow.
     seats: Vec<Seat<'c>>,
 }
 
@@ -187,7 +188,7 @@ impl Seat<'_> {
         let others = || used.iter().map(|replica| &replica.location);
         let shares_rack = others().any(|other| other.rack == location.rack);
 
-        // A broker cannot follow the partitions that it leads. The more of those remain, the fewer chances it has to catch up later.
+        // A broker cannot follow the partitions that it leads. If many of them still lack followers, this broker has few chances to catch up later.
         (self.rank, shares_rack, location.on_same_node(others()), self.replicas, Reverse(self.unfilled))
     }
 }
@@ -288,7 +289,8 @@ mod tests {
 
     #[test]
     fn reserves_get_only_the_replicas_for_which_the_others_are_too_few_and_come_last() {
-        let (running, offline) = (without_racks(0..2), without_racks(2..4));
+        let running = without_racks(0..2);
+        let offline = without_racks(2..4);
         let placed = |factor| Round::new(&running).or_else(&offline).place(8, factor, 3).unwrap();
 
         assert!(placed(2).iter().flatten().all(|id| id.get() < 2));

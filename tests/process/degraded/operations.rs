@@ -105,7 +105,7 @@ const OPERATIONS: &[Operation] = &[
     Operation {
         command: "cluster elect",
         effect: ("topic consume orders --from start -e", "third"),
-        advice: &[("repeat the election when that replica is in sync again", Remedy::Recover)],
+        advice: &[("repeat the election when the preferred replica is in sync again", Remedy::Recover)],
     },
     works("cluster drain 3", "meta get config $ETCD", "ketcd.draining"),
     works("cluster drain 3 --undo", "topic consume orders --from start -e", "third"),

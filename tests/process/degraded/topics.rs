@@ -72,7 +72,7 @@ async fn new_topics_and_partitions_get_a_replica_on_the_offline_broker() {
     broker_returns(&mut cluster, &["new", "old", "automatic"]).await;
 }
 
-/// The records of so many partitions do not fit into one transaction of etcd.
+/// The records of this number of partitions do not fit into one transaction of etcd.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn manual_assignment_keeps_its_order_and_a_running_replica_leads() {
     const PARTITIONS: usize = 130;

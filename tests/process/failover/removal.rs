@@ -1,4 +1,4 @@
-//! Brokers and disks that are away while an operator drains them or deletes their topics.
+//! Brokers and disks that are offline while an operator drains them or deletes their topics.
 
 use harness::client::Producer;
 use harness::{directory, eventually};

@@ -1,4 +1,4 @@
-//! Deleted topics come back while one of their brokers is away.
+//! Deleted topics come back while one of their brokers is offline.
 
 use harness::client::{self, Producer};
 use harness::eventually;

@@ -37,7 +37,7 @@ impl Candidate {
     }
 
     /// The brokers for a topic with the `current` replicas that is to have `factor` of them. If the `running` brokers are too few, offline
-    /// ones are added, and the reassignment waits for those.
+    /// brokers are added, and the reassignment waits until they return.
     pub async fn enough_for(
         factor: usize,
         running: &[Self],

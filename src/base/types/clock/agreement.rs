@@ -187,10 +187,9 @@ impl Agreement {
 
     /// While one of three brokers is down, two clocks may differ without a majority. The one that has not jumped is probably right.
     fn most_likely(&self) -> Millis {
-        let (earlier, later) = (self.earlier_median, self.later_median);
         match self.last_shared {
-            Some(shared) if !are_equal(earlier, later) => {
-                std::cmp::min_by_key(later, earlier, |clock| clock.abs_diff(shared))
+            Some(shared) if !are_equal(self.earlier_median, self.later_median) => {
+                std::cmp::min_by_key(self.later_median, self.earlier_median, |clock| clock.abs_diff(shared))
             }
             _ => self.latest(),
         }

@@ -52,7 +52,7 @@ impl Hosts {
         self.offline.iter().map(|broker| broker.id)
     }
 
-    /// Places new partitions, of a new topic or beside those of an `existing` one. The first replica of each is on a running broker.
+    /// Places the partitions of a new topic, or adds partitions to an `existing` topic. Each first replica is on a running broker.
     pub(super) fn place(
         &self,
         existing: Option<&TopicImage>,

@@ -25,8 +25,8 @@ use crate::metadata::keys::{TopicValue, UndeleteInfo};
 use crate::metadata::{DeletionStep, tiers};
 use crate::types::{BrokerId, LeaderEpoch, TopicId};
 
-/// In the configuration of a CreateTopics request that undeletes a topic: it comes back without the logs of offline brokers, even if those may
-/// have the only copy of some records. Not stored.
+/// A CreateTopics request that undeletes a topic may have this key in its configuration. The topic then comes back without the logs of offline
+/// brokers, even if these logs may have the only copy of some records. The key is not stored.
 pub const UNCLEAN_CONFIG: &str = "ketcd.undelete.unclean";
 
 /// Interval between checks for expiry and disk space. It lets the removal of files begin first, because one topic may free enough space.
@@ -218,11 +218,12 @@ pub(in crate::broker) fn adoption(
         }
 
         // The partition begins empty on another broker, so that the records of the other partitions can come back.
-        let substitute = substitutes.next().filter(|_| unclean).ok_or_else(|| {
-            ApiError::invalid(format!(
+        let substitute = if unclean { substitutes.next() } else { None };
+        let Some(substitute) = substitute else {
+            return Err(ApiError::invalid(format!(
                 "no broker that had partition {partition} is running: start one, or let the partition begin empty with ketcd topic undelete --unclean"
-            ))
-        })?;
+            )));
+        };
         replicas.pop();
         replicas.insert(0, substitute);
     }

@@ -128,7 +128,7 @@ fn replicas_possible(image: &ClusterImage, factor: i16) -> usize {
     live.clamp(1, usize::try_from(factor).unwrap_or(1).max(1))
 }
 
-/// The replication factor of a new internal topic. It counts the brokers that are away for now, unless the others are too few to take
+/// The replication factor of a new internal topic. It counts the offline brokers, unless the running brokers are too few to take
 /// writes with [`min_isr`] of three replicas.
 fn initial_replicas(image: &ClusterImage, factor: i16) -> usize {
     let hosts = Hosts::of(image);

@@ -1,4 +1,4 @@
-//! Elections whose winner may lack records: unclean ones, and those after all eligible replicas have lost power or their files (rule U1).
+//! Elects a leader that may lack records: in an unclean election, or after all eligible replicas have lost power or their files (rule U1).
 //!
 //! The candidate waits for the replicas that are offline, asks all how far their logs reach, and sends its ballot for the most complete one.
 //! This has a task of its own, because a replica may take minutes to start and to recover its log.

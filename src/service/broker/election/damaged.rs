@@ -1,4 +1,4 @@
-//! Asks brokers which of their replicas have damaged records, so that a preferred election can skip those (rule U4).
+//! Asks brokers which of their replicas have damaged records, so that a preferred election can skip these replicas (rule U4).
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! What health says about the elections that wait until the logs of the replicas can be compared.
+//! Writes the problem that `ketcd cluster health` shows for elections that wait until the logs of the replicas can be compared.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,7 +20,7 @@ pub(super) struct Waiting {
     offline: BTreeSet<BrokerId>,
     /// Registered brokers that have not said how far a log reaches.
     silent: BTreeSet<BrokerId>,
-    /// Some election does not end by itself while the brokers stay away.
+    /// At least one of the elections waits for its brokers without a limit.
     is_unlimited: bool,
 }
 

@@ -159,7 +159,7 @@ async fn list_offsets(
         return Vec::new();
     };
     let listed = response.topics.iter().flat_map(|topic| &topic.partitions);
-    listed.map(|listed| Offset::new(listed.offset).filter(|_| listed.error_code == 0)).collect()
+    listed.map(|listed| if listed.error_code == 0 { Offset::new(listed.offset) } else { None }).collect()
 }
 
 /// Tells `leader` the log starts for which DeleteRecords waits. The fetch is out of range, so it gets no records, and the leader does not add the

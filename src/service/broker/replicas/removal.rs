@@ -283,8 +283,11 @@ impl ReplicaRemover {
         let mut endings = BTreeMap::new();
         self.unreported.retain(|id| {
             let has_logs = self.deletions.contains_key(id) || self.cx.partitions.topic_by_id(*id).is_some();
-            let ending =
-                housekeeping::ending(image, *id, self.cx.id(), self.unopened_since).filter(|_| !has_logs);
+            if has_logs {
+                return false;
+            }
+
+            let ending = housekeeping::ending(image, *id, self.cx.id(), self.unopened_since);
             endings.extend(ending.map(|step| (*id, step)));
             ending.is_some()
         });

@@ -363,8 +363,8 @@ impl Leader {
         self.deleted_before = self.deleted_before.max(before);
     }
 
-    /// The lowest log start of the registered replicas that could be elected; `own` is that of the leader. Those are the members of the maximal
-    /// ISR and of the ELR, or all replicas if the topic allows `unclean` elections.
+    /// The lowest log start of the registered replicas that could be elected. These are the members of the maximal ISR and of the ELR, or
+    /// all replicas if the topic allows `unclean` elections. `own` is the leader's log start.
     pub fn low_watermark(&self, own: Offset, unclean: bool) -> Offset {
         let could_lead = |id: BrokerId| {
             unclean || self.eligible.contains(&id) || self.maximal_isr().any(|member| member == id)

@@ -319,7 +319,11 @@ impl Replica {
                 return Some(*change);
             }
             Decision::Reached(stage) => {
-                let from = self.log.damaged.filter(|_| !self.is_offline)?;
+                if self.is_offline {
+                    return None;
+                }
+
+                let from = self.log.damaged?;
                 match repair::next_step(Cause::Hole, Some(stage), true) {
                     // Pending writes of storage threads come before the truncation.
                     Step::Cut if self.writes.is_empty() => self.cut(from),

@@ -103,7 +103,7 @@ impl World {
     /// The logs that `candidate` would learn if it asked for those of its partitions without a leader.
     pub(super) fn leaderless_logs(&self, candidate: BrokerId) -> BTreeMap<i32, ComparedLogs> {
         let logs_of = |partition: i32| {
-            // A process on a copied disk is not registered, so nobody asks it.
+            // A process on a copied disk is not registered, so no candidate asks it.
             let asked = self.nodes.values().filter(|node| !node.paused && node.host == node.id.get());
             let running = asked.filter_map(|node| node.process.as_ref());
             let logs = running.filter_map(|process| match process.replicas.get(&partition) {

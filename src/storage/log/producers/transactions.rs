@@ -114,7 +114,7 @@ impl OngoingTransactions {
     /// The offset since which some transaction has been open at all times; `None` if none is open. Transactions that ended before
     /// [`OngoingTransactions::new`] are not known, so the true offset may be lower.
     pub fn open_since(&self) -> Option<i64> {
-        self.open_since.filter(|_| !self.open.is_empty())
+        if self.open.is_empty() { None } else { self.open_since }
     }
 
     /// First offset of the first open transaction.

@@ -67,8 +67,8 @@ impl Segment {
         self.set_aborts_unconfirmed_before(0);
     }
 
-    /// Transactions whose markers are before this offset may be missing from those of the segment, because no row has the sum of their
-    /// `.txnindex`. It is 0 if none can be missing.
+    /// The segment's `.txnindex` may lack aborted transactions whose markers are before this offset, because `ketcd-segments` has no sum to
+    /// check that file against. The offset is 0 if no transaction can be missing.
     pub fn aborts_unconfirmed_before(&self) -> i64 {
         self.aborts_unconfirmed_before.load(Ordering::Acquire)
     }

@@ -97,13 +97,14 @@ impl Notes {
     }
 
     fn or(self, earlier: Self) -> Self {
+        let earlier_copy = if self.epoch.is_none() { earlier.clean_copy } else { None };
         Self {
             log_start: self.log_start.or(earlier.log_start),
             cleaned: self.cleaned.or(earlier.cleaned),
             removed_end: self.removed_end.or(earlier.removed_end),
             epoch: self.epoch.or(earlier.epoch),
             segment_with_gaps: self.segment_with_gaps.or(earlier.segment_with_gaps),
-            clean_copy: self.clean_copy.or(earlier.clean_copy.filter(|_| self.epoch.is_none())),
+            clean_copy: self.clean_copy.or(earlier_copy),
         }
     }
 }

@@ -52,7 +52,7 @@ struct Check {
     has_succeeded: Shared<BoxFuture<'static, bool>>,
     asked_at: Duration,
     is_agreed: bool,
-    /// Ends the reading when nobody asks for its result any more.
+    /// Stops the reading when this check is dropped, because no broker asks for its result any more.
     _reading: DropGuard,
 }
 

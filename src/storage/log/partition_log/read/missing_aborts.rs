@@ -101,7 +101,7 @@ impl Log {
 
         let ahead = segments.get(first..).unwrap_or_default();
         let is_unconfirmed = ahead.iter().any(|segment| segment.aborts_unconfirmed_before() > offset);
-        Ok(ahead.first().filter(|_| is_unconfirmed).cloned())
+        Ok(if is_unconfirmed { ahead.first().cloned() } else { None })
     }
 
     /// Continues a walk for [`STRIDE_BYTES`], or for one batch if that is larger. Returns the offsets of the markers that abort its records.

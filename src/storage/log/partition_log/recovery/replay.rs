@@ -45,8 +45,8 @@ impl<'a> Replay<'a> {
         Self { undecided: OngoingTransactions::new(open), producers, rows, now }
     }
 
-    /// Sets the aborted transactions of `segment`: before the snapshot at `from` those in the index file, after it those in the batches. The
-    /// snapshot may be in the middle of the segment, even of a sealed one: a crash can lose the snapshot at its end.
+    /// Sets the aborted transactions of `segment`. The index file has them up to the snapshot at `from`, and the batches have the later ones.
+    /// The snapshot may be in the middle of a segment, even of a sealed segment, because a crash can lose the snapshot at its end.
     fn continue_index(
         &mut self,
         log: &Log,

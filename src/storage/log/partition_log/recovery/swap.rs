@@ -137,7 +137,9 @@ fn commit(
     let stored = IndexSums { offsets: FileSum::of(&cleaned.index), times: FileSum::of(&cleaned.times) };
     let found = Scan { end: cleaned.end, stored, ..Scan::of_empty(cleaned.end.base_offset) };
     let segment = Arc::new(Segment::sealed_after(found, end_offset));
-    if let Some(source) = sources.first().filter(|_| cleaned.keeps_txn_index) {
+    if cleaned.keeps_txn_index
+        && let Some(source) = sources.first()
+    {
         segment.set_aborts_unconfirmed_before(source.aborts_unconfirmed_before());
         segment.set_aborted(Aborted::InFile(source.aborted_sum()));
     }

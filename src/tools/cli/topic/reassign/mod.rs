@@ -121,7 +121,9 @@ async fn moves(cluster: &mut Cluster, topic: &str, args: &ReassignArgs) -> Outco
                 .at(cluster.address())
                 .help("list the brokers: ketcd cluster brokers"));
         }
-        if let Some(factor) = args.replication_factor.filter(|_| args.brokers.is_empty()) {
+        if args.brokers.is_empty()
+            && let Some(factor) = args.replication_factor
+        {
             candidates = Candidate::enough_for(factor, &candidates, &current, &mut cluster.first).await;
         }
         let unhealthy = Unhealthy::of(topic, &mut cluster.first).await?;
