@@ -42,7 +42,14 @@ impl Waiting {
         let topic = &image.topics.get(topic)?.name;
         let partitions = count_with_first(self.partitions.len(), "partition", format!("{topic}-{index}"));
 
-        let offline = self.offline.iter().map(|id| format!("broker {id} is offline"));
+        let lacks_disk = |id: &BrokerId| image.brokers.get(id).is_some_and(|live| !live.takes_records());
+        let offline = self.offline.iter().map(|id| {
+            if lacks_disk(id) {
+                format!("the log directories of broker {id} are full or have failed")
+            } else {
+                format!("broker {id} is offline")
+            }
+        });
         let silent =
             self.silent.iter().map(|id| format!("broker {id} still recovers its log, or does not respond"));
         let causes: Vec<_> = offline.chain(silent).collect();
@@ -52,8 +59,13 @@ impl Waiting {
         } else {
             format!(", but waits {} minutes at most", WAIT_AFTER_POWER_FAILURE.as_secs() / 60)
         };
-        let action =
-            if self.offline.is_empty() { "wait for these brokers" } else { "start the offline brokers" };
+        let action = if self.offline.is_empty() {
+            "wait for these brokers"
+        } else if self.offline.iter().any(lacks_disk) {
+            "free or repair these disks, and start the brokers that are offline"
+        } else {
+            "start the offline brokers"
+        };
         let arguments = if self.partitions.len() == 1 {
             format!("{topic} --partition {index}")
         } else {

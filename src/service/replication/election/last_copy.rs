@@ -74,6 +74,7 @@ pub fn withdraw(
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
     use std::time::Duration;
 
     use super::*;
@@ -112,6 +113,20 @@ mod tests {
                 assert_eq!(ballot.awaited_brokers(&world.image, year), [id(2), id(3)]);
             }
         });
+    }
+
+    #[test]
+    fn election_after_a_lost_log_waits_for_a_running_broker_whose_only_disk_has_failed() {
+        let mut world = stopped_in_turn(true);
+        world.submit(&withdrawal(&world, MissingPart::WholeLog).unwrap());
+        world.restarts(2, true);
+        world.restarts(3, true);
+
+        let failed = Arc::make_mut(&mut world.image.brokers[&id(2)]);
+        failed.directories = vec![uuid::Uuid::from_u128(7)];
+        failed.offline_directories.clone_from(&failed.directories);
+
+        assert_eq!(world.ballot(1, 1).unwrap().awaited_brokers(&world.image, Duration::ZERO), [id(2)]);
     }
 
     #[test]

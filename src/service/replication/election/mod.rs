@@ -69,14 +69,18 @@ impl Ballot {
     }
 
     /// The offline brokers for whose replicas the election still waits, after it has `waited` this long. A broker that is shutting down
-    /// counts as offline: its log may be the most complete, and it cannot be elected.
+    /// counts as offline: its log may be the most complete, and it cannot be elected. If the wait has no limit, the same holds for a
+    /// running broker whose log directories are all full or have failed.
     pub fn awaited_brokers(&self, image: &ClusterImage, waited: Duration) -> Vec<BrokerId> {
         let ignores_offline = mutated(Mutation::U1OfflineNotAwaited) || mutated(Mutation::U1UnknownIgnored);
         if ignores_offline || self.offline_wait.is_some_and(|limit| waited >= limit) {
             return Vec::new();
         }
 
-        let is_offline = |id: &BrokerId| image.brokers.get(id).is_none_or(|live| live.stopping);
+        let is_offline = |id: &BrokerId| {
+            let live = image.brokers.get(id);
+            live.is_none_or(|live| live.stopping || (self.offline_wait.is_none() && !live.takes_records()))
+        };
         self.change.value.value.replicas.iter().copied().filter(is_offline).collect()
     }
 
