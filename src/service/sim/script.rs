@@ -20,7 +20,9 @@ use super::stopping::Stop;
 use super::world::{CutConnections, Event, Rates, World};
 use super::{cluster_value, controller, keys, topic_id, topic_name};
 use crate::metadata::image::ReplicaEntry;
-use crate::metadata::keys::{AssignmentEpochs, CandidateValue, Key, PartitionImage, Record, TopicValue};
+use crate::metadata::keys::{
+    AssignmentEpochs, BrokerMetaValue, CandidateValue, Key, PartitionImage, Record, TopicValue,
+};
 use crate::metadata::txn::{GuardedTxn, builders};
 use crate::replication::leader::Leader;
 use crate::types::{BrokerId, LeaderEpoch, Offset};
@@ -38,7 +40,13 @@ impl World {
 
     pub fn with(brokers: i32, topic: Topic, seed: u64) -> Self {
         let mut world = Self::empty(brokers, topic, seed);
-        let cluster = GuardedTxn::new("cluster").put(keys().bytes(&Key::Cluster), cluster_value().encode());
+        let mut cluster =
+            GuardedTxn::new("cluster").put(keys().bytes(&Key::Cluster), cluster_value().encode());
+        // A real broker writes this key at its first start, so that it stays known while it is offline (rule E17).
+        for id in (1..=brokers).map(BrokerId) {
+            cluster = cluster
+                .put(keys().bytes(&Key::BrokerMeta(id)), Record::new(BrokerMetaValue::default()).encode());
+        }
         world.etcd.handle(Request::Txn(cluster), 0);
         world.etcd_has_written(None);
         for id in 1..=brokers {
@@ -368,10 +376,12 @@ impl World {
         Some(Record::<CandidateValue>::decode(&first.value).unwrap().value.broker)
     }
 
-    /// Sends an operator's request to one process or to all.
+    /// Sends an operator's request to one process or to all. After a restore of etcd, the operator first restarts a broker.
     pub fn wish(&mut self, wish: &controller::AdminRequest, to: Option<BrokerId>) {
         for node in self.nodes.values_mut().filter(|node| to.is_none_or(|to| to == node.id)) {
-            if let Some(process) = &mut node.process {
+            if let Some(process) = &mut node.process
+                && (self.etcd.generation == 0 || process.accepts)
+            {
                 process.wishes.push(wish.clone());
             }
         }

@@ -1,16 +1,18 @@
 //! Checks the invariants of replication after every step.
 
 mod leaders;
+mod lost_records;
 mod restored;
 
 use std::collections::BTreeMap;
 
+use self::lost_records::{Election, LossHistory};
 use super::clients::Clients;
 use super::etcd::{Etcd, Write};
 use super::log::Log;
 use super::message::{ApiError, ClientKind, ClientResponse};
 use super::node::Node;
-use super::process::{Observation, Process, Reply, Topic};
+use super::process::{Observation, Reply, Topic};
 use super::records::{self, MinIsrRange, is_refuted};
 use super::{keys, topic_id};
 use crate::metadata::image::ReplicaEntry;
@@ -29,6 +31,8 @@ pub struct TrueState {
     leaders: BTreeMap<LeaderEpoch, Option<ReplicaEntry>>,
     /// For each value at an index: the brokers that ever stored it, and the number of data losses before it was first written.
     holders: BTreeMap<(usize, u64), (u32, usize)>,
+    /// For each broker: the number of data losses before it last stored a record.
+    last_stored: BTreeMap<BrokerId, usize>,
     /// From this epoch on, records committed earlier may be lost: the last known leader was elected, or the election was unclean.
     pub cut_in: Option<LeaderEpoch>,
     pub cuts: u64,
@@ -63,6 +67,8 @@ pub struct Checker {
     pub counters: Counters,
     /// Brokers that lost data, in order.
     losses: Vec<BrokerId>,
+    /// The number of losses before the last restore of etcd. The restored etcd may not know them.
+    forgotten_losses: usize,
     /// All values of `min.insync.replicas` so far: a broker with a stale image may still use any of them.
     mins: Vec<usize>,
 }
@@ -183,34 +189,16 @@ impl Checker {
             truth.committed.truncate(common);
             let lost = truth.acked.split_off(&i64::try_from(common).unwrap());
             self.counters.acked_lost += lost.len() as u64;
-            // An acknowledged record may be lost only if at least `min.insync.replicas` of its holders lost data since.
-            let needed = effective_min_isr(mins.least, truth.record.replicas.len());
-            let unexcused = if topic.unclean { BTreeMap::new() } else { lost };
-            for (offset, value) in &unexcused {
-                let at = (usize::try_from(*offset).unwrap(), *value);
-                let Some((holders, born)) = truth.holders.get(&at) else { continue };
-                let mut lossy: Vec<BrokerId> = self.losses[*born..]
-                    .iter()
-                    .copied()
-                    .filter(|id| holders & (1 << id.get()) != 0)
-                    .collect();
-                lossy.sort_unstable();
-                lossy.dedup();
-                if lossy.len() < needed {
-                    let id = leader.id;
-                    too_soon = Some(format!(
-                        "the record at {offset} is lost by the election of {id}, only {lossy:?} lost data"
-                    ));
-                }
-
-                // No run lasts as long as the wait after a power failure, so the election has compared the logs of all replicas.
-                let has_record = |id: &&BrokerId| !lossy.contains(id) && can_read(&nodes[*id], partition, at);
-                if !by_logs && let Some(holder) = new.replicas.iter().find(has_record) {
-                    let id = leader.id;
-                    too_soon = Some(format!(
-                        "the record at {offset} is lost by the election of {id}, although broker {holder} has it (rule U1)"
-                    ));
-                }
+            if !topic.unclean {
+                let election = Election { partition, leader, replicas: &new.replicas, by_logs, etcd, nodes };
+                let history = LossHistory {
+                    losses: &self.losses,
+                    forgotten: self.forgotten_losses,
+                    min_isr: effective_min_isr(mins.least, truth.record.replicas.len()),
+                };
+                too_soon = lost.iter().find_map(|(offset, value)| {
+                    election.why_inexcusable((usize::try_from(*offset).unwrap(), *value), truth, &history)
+                });
             }
             truth.cut_in = Some(new.leader_epoch);
             truth.cuts += 1;
@@ -231,6 +219,7 @@ impl Checker {
                     let losses = self.losses.len();
                     let (holders, _) = truth.holders.entry((*index, *value)).or_insert((0, losses));
                     *holders |= 1 << node.id.get();
+                    truth.last_stored.insert(node.id, losses);
                     let stamps = node.log(*partition).map_or(&[][..], |log| &log.stamps[..]);
                     let before = index.checked_sub(1).and_then(|before| stamps.get(before));
                     if stamps.get(*index).is_some_and(|stamp| before.is_some_and(|before| before > stamp)) {
@@ -276,6 +265,7 @@ impl Checker {
                         ));
                     }
                 }
+                Observation::GaveUpRecords => self.losses.push(node.id),
                 Observation::Cut { partition, to, below_high_watermark, from } => {
                     self.counters.truncations += u64::from(to < from);
                     let uncut = self.truths.get(partition).is_some_and(|truth| truth.cut_in.is_none());
@@ -495,13 +485,6 @@ impl Checker {
     }
 }
 
-/// Whether a host could serve the record with this index and value.
-fn can_read(node: &Node, partition: i32, (index, value): (usize, u64)) -> bool {
-    let has_failed = node.process.as_ref().is_some_and(Process::has_failed);
-    let has_record = |log: &Log| log.damaged.is_none() && log.values.get(index) == Some(&value);
-    !has_failed && node.log(partition).is_some_and(has_record)
-}
-
 impl TrueState {
     fn new(value: &TopicValue, partition: i32, replicas: &[BrokerId]) -> Self {
         let isr: Vec<ReplicaEntry> = replicas
@@ -514,6 +497,7 @@ impl TrueState {
             record: PartitionImage { replicas: replicas.to_vec(), ..PartitionImage::assigned(isr) },
             leaders: BTreeMap::from([(LeaderEpoch(0), leader)]),
             holders: BTreeMap::new(),
+            last_stored: BTreeMap::new(),
             cut_in: None,
             cuts: 0,
             high_watermarks: BTreeMap::new(),

@@ -25,6 +25,7 @@ impl Checker {
             });
             truth.from_backup = true;
         }
+        self.forgotten_losses = self.losses.len();
         self.counters.restores += 1;
     }
 }

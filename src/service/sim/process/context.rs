@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use support::Random;
 
 use super::Topic;
-use crate::metadata::keys::Key;
+use crate::metadata::keys::{Key, PartitionImage, Record};
 use crate::replication::leader::Leader;
 use crate::replication::reassignment::KnownHoles;
 use crate::replication::restored::ComparedLogs;
 use crate::sim::etcd::{Request, State};
-use crate::sim::keys;
 use crate::sim::message::{ClientRequest, ClientResponse, Message};
 use crate::sim::storage::Disks;
+use crate::sim::{keys, topic_id};
 use crate::types::{BrokerId, LeaderEpoch, Offset};
 
 /// The input of a step, and the effects that the step adds.
@@ -66,6 +66,8 @@ pub enum Observation {
     Taken { partition: i32, isr: (usize, usize) },
     /// A produce with acks=1 was accepted after the session deadline (rule L12).
     TakenLate { partition: i32 },
+    /// A replica has gone offline for a repair, which cuts the intact records after its damage too.
+    GaveUpRecords,
     /// The log was truncated.
     Cut { partition: i32, from: Offset, to: Offset, below_high_watermark: bool },
 }
@@ -74,6 +76,13 @@ impl Context<'_> {
     /// The value of the key `cluster`.
     pub fn cluster_record(&self) -> Vec<u8> {
         self.etcd_state.keys[&keys().bytes(&Key::Cluster)].value.clone()
+    }
+
+    /// Whether the record in etcd has only this broker in its ISR.
+    pub fn is_only_in_sync(&self, partition: i32, id: BrokerId) -> bool {
+        let stored = self.etcd_state.keys.get(&keys().bytes(&Key::Partition(topic_id(), partition)));
+        let state = stored.map(|stored| Record::<PartitionImage>::decode(&stored.value).unwrap().value);
+        state.is_some_and(|state| matches!(state.isr.as_slice(), [only] if only.id == id))
     }
 
     pub fn id(&mut self) -> u64 {

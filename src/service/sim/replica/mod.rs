@@ -283,6 +283,7 @@ impl Replica {
             Step::Cut => self.cut(from),
             Step::GoOffline => {
                 self.log.damaged = self.log.scrubbed.take();
+                context.facts.push(Observation::GaveUpRecords);
                 self.last_role = self.seen.0;
                 self.step_down(context);
             }
@@ -324,7 +325,9 @@ impl Replica {
                 }
 
                 let from = self.log.damaged?;
-                match repair::next_step(Cause::Hole, Some(stage), true) {
+                // A leader refuses the cut of the only in-sync replica. That guards a broker whose watch has missed events.
+                let leader_agrees = !context.is_only_in_sync(partition, me.id);
+                match repair::next_step(Cause::Hole, Some(stage), leader_agrees) {
                     // Pending writes of storage threads come before the truncation.
                     Step::Cut if self.writes.is_empty() => self.cut(from),
                     Step::Rejoin => self.log.damaged = None,

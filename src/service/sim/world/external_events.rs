@@ -94,6 +94,7 @@ impl World {
     /// Makes all log directories of a broker fail (rule B5).
     pub fn fail_directory(&mut self, id: BrokerId) {
         self.note(|| format!("-- the log directory of {id} fails"));
+        self.checker.lost(id);
         self.act(id, None, |process, disk, context| {
             disk.error = true;
             process.fail_directory(context);

@@ -138,6 +138,7 @@ impl World {
         let now = self.now;
         self.etcd.restore(state, now);
         self.checker.restored(&self.etcd);
+        self.nodes.values_mut().flat_map(|node| &mut node.process).for_each(|process| process.wishes.clear());
         let ids: Vec<BrokerId> = self.nodes.keys().copied().collect();
         for id in ids {
             self.notify(id);
