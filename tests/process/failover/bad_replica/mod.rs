@@ -8,6 +8,7 @@ mod repairs;
 mod table;
 
 use std::fs;
+use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
 use bytes::Bytes;
@@ -147,14 +148,14 @@ impl Brokers {
         files
     }
 
-    /// Flips a bit of a record of `t-0` on a stopped broker.
+    /// Flips a bit of a record of `t-0`. The file changes in place, so the broker may run.
     fn flip_record(&self, id: i32, number: i64) {
         let value = value_of(number);
         for path in self.files(id, "t-0", ".log") {
-            let mut bytes = fs::read(&path).unwrap();
+            let bytes = fs::read(&path).unwrap();
             if let Some(at) = bytes.windows(value.len()).position(|part| part == value.as_bytes()) {
-                bytes[at] ^= 1;
-                return fs::write(path, bytes).unwrap();
+                let file = fs::File::options().write(true).open(path).unwrap();
+                return file.write_all_at(&[bytes[at] ^ 1], at as u64).unwrap();
             }
         }
         panic!("broker {id} lacks record {number}");

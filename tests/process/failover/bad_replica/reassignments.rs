@@ -77,6 +77,18 @@ async fn only_remaining_replica_repairs_unknown_damage_before_the_others_are_rem
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn second_reassignment_to_fewer_replicas_checks_the_log_again() {
+    let Some(brokers) = Brokers::filled(&[1, 2, 3], &[]).await else { return };
+    brokers.until_command("topic reassign t 0=1,2", 0, "").await;
+    brokers.until_replicas_are(&[1, 2]).await;
+    brokers.flip_record(1, 5);
+
+    brokers.until_command("topic reassign t 0=1", 0, "").await;
+    brokers.until_replicas_are(&[1]).await;
+    brokers.until_consumed(&Vec::from_iter(0..RECORDS)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn damage_that_all_replicas_share_does_not_block_fewer_replicas() {
     let Some(mut brokers) = Brokers::filled(&[1, 2, 3], &[]).await else { return };
     brokers.damage_unnoticed(&[1, 2, 3]).await;

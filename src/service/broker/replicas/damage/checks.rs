@@ -48,7 +48,9 @@ impl Default for LogChecks {
 
 struct Check {
     offsets: Range<i64>,
-    /// Whether all of them were read.
+    /// The partition's replicas when the check began. Another reassignment needs another check.
+    replicas: Vec<BrokerId>,
+    /// Whether all offsets were read.
     has_succeeded: Shared<BoxFuture<'static, bool>>,
     asked_at: Duration,
     is_agreed: bool,
@@ -112,12 +114,14 @@ impl Replicas {
         let mut all = self.log_checks.checks.lock();
         let checks = all.entry(id).or_default();
 
+        let replicas = image.partition(id.0, id.1).map(|state| state.replicas.to_vec()).unwrap_or_default();
         let earlier = checks.remove(&question.asker);
         let usable = earlier.filter(|check| {
             check.offsets == question.offsets
+                && check.replicas == replicas
                 && check.outcome().is_none_or(|has_succeeded| has_succeeded && log.is_open())
         });
-        let check = usable.unwrap_or_else(|| self.begin_check(log, question.offsets.clone()));
+        let check = usable.unwrap_or_else(|| self.begin_check(log, question.offsets.clone(), replicas));
 
         let must_wait = image.is_in_sync(id, question.asker)
             && checks.iter().any(|(other, check)| check.is_in_repair(&image, id, *other, now));
@@ -128,7 +132,7 @@ impl Replicas {
         is_agreed
     }
 
-    fn begin_check(&self, log: &Arc<Log>, offsets: Range<i64>) -> Check {
+    fn begin_check(&self, log: &Arc<Log>, offsets: Range<i64>, replicas: Vec<BrokerId>) -> Check {
         let throttle = Arc::clone(&self.log_checks.throttle);
         let burst = self.cx.broker_config().quotas.replication_burst();
         let clock = self.cx.clock.clone();
@@ -140,6 +144,7 @@ impl Replicas {
         });
         Check {
             offsets,
+            replicas,
             has_succeeded: async move { checked.await.is_ok() }.boxed().shared(),
             asked_at: self.cx.clock.elapsed(),
             is_agreed: false,
