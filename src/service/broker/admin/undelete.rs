@@ -185,7 +185,7 @@ fn check_holders(image: &ClusterImage, topic: &TopicValue, unclean: bool) -> Res
         } else if !topic.remaining.contains(&broker) {
             "has deleted them: it ran an earlier version"
         } else if !has_kept(topic, broker) {
-            "has not set them aside yet: try again, or stop that broker if one of its log directories has failed"
+            "has not set them aside yet: try again, or stop that broker first if one of its disks is full or has failed"
         } else {
             continue;
         };

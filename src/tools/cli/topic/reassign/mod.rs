@@ -89,6 +89,7 @@ pub async fn run(args: ReassignArgs) -> Outcome {
     if is_change && let Some(topic) = args.topic.as_deref() {
         let moves = moves(&mut cluster, topic, &args).await?;
         warn_without_spare(&mut cluster, topic, &moves).await;
+        explain_fewer_replicas(&moves);
         if !args.dry_run {
             let targets = moves.iter().map(|one| (one.partition, Some(one.to.clone()))).collect();
             alter(&mut cluster, topic, targets, "moved").await?;
@@ -149,6 +150,16 @@ async fn warn_without_spare(cluster: &mut Cluster, topic: &str, moves: &[Move]) 
     if let Some(warning) = min_in_sync.and_then(|min_in_sync| replicas::min_isr_warning(fewest, min_in_sync))
     {
         message!("warning: topic {topic}: {warning}");
+    }
+}
+
+/// Says what a move to fewer replicas waits for, because its progress shows no bytes to copy.
+fn explain_fewer_replicas(moves: &[Move]) {
+    if moves.iter().any(|one| one.to.len() < one.from.len()) {
+        message!(
+            "note: replicas are removed only after a remaining one has read its whole log. If ketcd cluster health then reports damaged \
+             records, repeat this command with -r, which keeps the healthy replicas."
+        );
     }
 }
 
