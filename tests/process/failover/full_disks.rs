@@ -4,7 +4,7 @@ use std::io::Write as _;
 
 use harness::client::{self, Producer};
 use harness::disk::MemoryDisk;
-use harness::{directory, eventually};
+use harness::{Broker, directory, eventually, program};
 use ketcd::client::messages::DeleteRecordsRequest;
 use ketcd::client::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use ketcd::protocol::error::ErrorCode;
@@ -18,6 +18,7 @@ use crate::process::or_skip;
 const RECORDS: i32 = 800;
 const RECORD_BYTES: usize = 50_000;
 const EARLIEST: i64 = -2;
+const LATEST: i64 = -1;
 const SMALL_SEGMENTS: (&str, &str) = ("segment.bytes", "4194304");
 
 /// Three brokers with a disk each, and a topic `t` that broker 1 leads.
@@ -126,6 +127,63 @@ async fn trim_within_the_only_segment_frees_three_full_disks() {
 
     cluster.trim(RECORDS - 5);
     cluster.assert_recovers(RECORDS - 5, RECORDS).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn trim_within_the_only_segment_frees_three_full_disks_if_one_replica_in_sync_is_enough() {
+    let Some(cluster) = SmallCluster::start(&[("min.insync.replicas", "1")]).await else { return };
+    cluster.fill_all().await;
+
+    cluster.trim(RECORDS - 5);
+    cluster.assert_recovers(RECORDS - 5, RECORDS).await;
+}
+
+/// A producer that runs until all disks are full leaves records that only the last leader has.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn trim_works_while_a_new_leader_cannot_tell_its_end() {
+    let Some(mut cluster) = SmallCluster::start(&[SMALL_SEGMENTS]).await else { return };
+    cluster.fill(3).await;
+    cluster.until_isr_has(2).await;
+    cluster.fill(2).await;
+    cluster.until_isr_has(1).await;
+    program::run_with(
+        &["topic", "produce", "t", "--acks", "1", "-b", &cluster.brokers.bootstrap(1), "--timeout", "1m"],
+        "x\n",
+    )
+    .ok();
+
+    cluster.brokers.kill(1);
+    cluster.brokers.restart(1).await;
+    eventually("the leader refuses to tell its end", async || {
+        let mut leader = client::connect(&cluster.leader().await).await;
+        client::code(client::list_offset(&mut leader, "t", 0, LATEST).await.0)
+            == ErrorCode::OffsetNotAvailable
+    })
+    .await;
+
+    let trim = |before: &str| {
+        run(&cluster.brokers, 1, &format!("topic trim t --before {before} --yes --timeout 100s -o json"))
+            .json()
+    };
+    assert_eq!(trim("1d")[0]["start_offset"], 0);
+    assert_eq!(trim("-5")[0]["start_offset"], RECORDS - 5);
+    assert_eq!(trim("0s")[0]["start_offset"], RECORDS);
+    until_health(&cluster.brokers, "the cluster is healthy", |health| health.contains("  healthy")).await;
+}
+
+#[test]
+fn trim_within_the_first_segment_says_that_it_may_free_nothing() {
+    let broker = Broker::start_ephemeral(&["--topic", "t:1"]);
+    broker.run_with(&["topic", "produce", "t"], "a\nb\nc\n").ok();
+    let has_note = |before| {
+        broker
+            .run(&["topic", "trim", "t", "--before", before, "--yes"])
+            .stderr
+            .contains("may free no disk space")
+    };
+
+    assert!(has_note("1"));
+    assert!(!has_note("end"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -91,6 +91,45 @@ impl Start {
         self.resolve_available(cluster, topic, if partitions.is_empty() { &all } else { partitions }).await
     }
 
+    /// As [`Self::resolve`], for the deletion of the records before the position.
+    ///
+    /// A new leader does not tell its end until its followers have caught up (KIP-207), which they never do on full disks. Its high watermark
+    /// then counts as the end. That may be too low, so fewer records are deleted than the user has asked for, and never more.
+    pub async fn resolve_for_deletion(
+        self,
+        cluster: &mut Cluster,
+        topic: &MetadataResponseTopic,
+        partitions: &[i32],
+    ) -> Outcome<BTreeMap<i32, Position>> {
+        match self.resolve(cluster, topic, partitions).await {
+            Err(error) if is_not_available(&error) => {}
+            resolved => return resolved,
+        }
+
+        let mut topic = topic.clone();
+        topic.partitions.retain(|one| partitions.is_empty() || partitions.contains(&one.partition_index));
+        let mut positions = BTreeMap::new();
+        for (partition, start) in cluster.offsets(&topic, START).await? {
+            let untold = || {
+                let cause = format!("the leader of {}-{partition} does not tell its end", name_of(&topic));
+                Error::new(ErrorKind::Temporary, cause).help("find out why: ketcd cluster health")
+            };
+            let end = cluster.high_watermark(&topic, partition, start).await.ok_or_else(untold)?;
+            positions.insert(partition, Position { start, offset: self.offset(start, None, end), end });
+        }
+
+        let Some(since) = self.since() else { return Ok(positions) };
+        for ((_, partition), newer) in cluster.each_offset(&topic, since).await {
+            match (newer, positions.get_mut(&partition)) {
+                (Ok(newer), Some(position)) => position.offset = newer.max(position.start),
+                // With this error, the leader says that all committed records are older.
+                (Err(error), _) if !is_not_available(&error) => return Err(error),
+                _ => {}
+            }
+        }
+        Ok(positions)
+    }
+
     /// As [`Self::resolve`], but if no `partitions` are named, those without a leader are left out.
     pub async fn resolve_available(
         self,
@@ -161,6 +200,10 @@ impl Start {
             Self::Time(_) | Self::Ago(_) => newer.unwrap_or(end).max(start),
         }
     }
+}
+
+fn is_not_available(error: &Error) -> bool {
+    error.cause.contains(ErrorCode::OffsetNotAvailable.name())
 }
 
 #[cfg(test)]

@@ -36,6 +36,8 @@ struct FullFollower {
     state: Arc<PartitionImage>,
     /// It is in the ISR or ELR, or its topic allows unclean elections.
     could_lead: bool,
+    /// It is the last of the assigned followers whose brokers run.
+    is_last_follower: bool,
 }
 
 /// Runs until `stop`. After a failure, the next round tries again.
@@ -65,7 +67,14 @@ fn full_followers(replicas: &Replicas, image: &ClusterImage) -> BTreeMap<BrokerI
         let Some(leader) = state.leader.filter(|leader| leader.id != me) else { continue };
         let could_lead =
             has(&state.isr, me) || has(&state.elr, me) || replicas.cx.election_rules(image, topic).unclean;
-        by_leader.entry(leader.id).or_default().push(FullFollower { partition, state, could_lead });
+        let last = state.replicas.iter().rfind(|id| **id != leader.id && image.brokers.contains_key(*id));
+        let is_last_follower = last == Some(&me);
+        by_leader.entry(leader.id).or_default().push(FullFollower {
+            partition,
+            state,
+            could_lead,
+            is_last_follower,
+        });
     }
     by_leader
 }
@@ -126,7 +135,9 @@ async fn gives_way(replicas: &Replicas, leader: BrokerId, follower: &FullFollowe
     // With an ELR, too few replicas are in sync to take writes, or to end an open transaction.
     let unblocks_writes = !state.elr.is_empty() && log.begins_inside_segment();
     let has_two_other_copies = state.isr.len() >= 2 && is_mostly_deleted;
-    if !has(&state.elr, me) && (unblocks_writes || has_two_other_copies) {
+    // With min.insync.replicas=1 there is no ELR. One follower begins, so that another one keeps its copy until two replicas are in sync.
+    let goes_first = state.elr.is_empty() && is_mostly_deleted && follower.is_last_follower;
+    if !has(&state.elr, me) && (unblocks_writes || has_two_other_copies || goes_first) {
         return true;
     }
 

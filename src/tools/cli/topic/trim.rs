@@ -6,10 +6,11 @@ use std::ops::Range;
 use delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use delete_records_response::DeleteRecordsPartitionResult;
 
-use crate::admin::client::start::Start;
+use crate::admin::client::start::{Position, Start};
 use crate::admin::topic::usage::UsageQuery;
 use crate::cli::prelude::*;
 use crate::cli::terminal::input::can_confirm;
+use crate::client::admin::configs::{self, Resource};
 use crate::client::reports::{UNREADABLE_OFFSET, UNREADABLE_TAG};
 
 /// Options of `ketcd topic trim`.
@@ -90,21 +91,56 @@ async fn plan_trim(
     before: &Start,
     args: &TrimArgs,
 ) -> Outcome<Requests> {
-    let places = before.resolve(cluster, topic, &args.partition).await?;
+    let places = before.resolve_for_deletion(cluster, topic, &args.partition).await?;
     let bytes = UsageQuery { size: true, rate: None }
         .measure(cluster, std::slice::from_ref(topic))
         .await
         .unwrap_or_default();
 
+    let segment_bytes = segment_bytes(cluster, &args.topic).await;
+
     let mut requests = Requests::new();
+    let mut may_free_nothing = false;
     for (index, place) in places {
         let size = bytes.of(&args.topic, Some(index)).size_bytes;
+        let replicas =
+            topic.partitions.iter().find(|it| it.partition_index == index).map(|it| it.replica_nodes.len());
+        let log_bytes = size.zip(replicas).and_then(|(size, replicas)| size.checked_div(replicas as u64));
+        may_free_nothing |= log_bytes
+            .zip(segment_bytes)
+            .is_some_and(|(log, segment)| ends_in_first_segment(&place, log, segment));
+
         let size =
             size.map(|size| format!(" (the replicas have {} now)", words::bytes(size))).unwrap_or_default();
         message!("{}-{index}: to delete the records before offset {}{size}", args.topic, place.offset);
         requests.insert(index, DeleteRecordsPartition::default().with_offset(place.offset));
     }
+
+    if let Some(segment_bytes) = segment_bytes
+        && may_free_nothing
+    {
+        message!(
+            "note: this may free no disk space, because brokers remove only whole segments of up to {}. A later offset frees more, and on a \
+             full disk --before end frees all.",
+            words::bytes(segment_bytes)
+        );
+    }
     Ok(requests)
+}
+
+/// `None` if the user may not read the topic's configuration.
+async fn segment_bytes(cluster: &mut Cluster, topic: &str) -> Option<u64> {
+    let configs = cluster.describe_configs(&Resource::Topic(topic.to_owned())).await.ok()?;
+    configs::number(&configs, "segment.bytes").map(|bytes| bytes as u64)
+}
+
+/// Whether the records before `place` probably fill less than one segment. Kafka's protocol does not tell where segments end.
+fn ends_in_first_segment(place: &Position, log_bytes: u64, segment_bytes: u64) -> bool {
+    if place.offset <= place.start || place.offset >= place.end {
+        return false;
+    }
+    let deleted_part = (place.offset - place.start) as f64 / (place.end - place.start) as f64;
+    deleted_part * (log_bytes as f64) < segment_bytes as f64
 }
 
 fn plan_giving_up(topic: &MetadataResponseTopic, args: &TrimArgs) -> Outcome<Requests> {
