@@ -1,12 +1,12 @@
 //! `ketcd dev` in the tests of an application.
 
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::os::unix::process::ExitStatusExt as _;
+use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::{Child, ChildStdout, Command, Stdio};
 
 use harness::process::{self, is_gone};
 use harness::{Broker, directory, eventually_blocking, program};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -134,6 +134,62 @@ fn signal_goes_to_the_command_which_can_still_use_the_broker() {
     assert_eq!(running.exit_code(), Some(5));
 }
 
+/// The command prints the name of each signal that it gets. `prefix` comes before it on the command line.
+fn start_in_own_group(laptop: &Laptop, prefix: &str) -> Running {
+    let script = "trap 'echo TERM' TERM; trap 'echo USR2; exit' USR2; echo; while :; do sleep 0.1; done";
+    std::fs::write(laptop.0.path().join("command"), script).unwrap();
+
+    let mut command = laptop.command(&format!("ketcd dev -- {prefix} sh command"));
+    let mut child = command.process_group(0).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+    let mut running = Running { output: BufReader::new(child.stdout.take().unwrap()), child };
+    running.line();
+    running
+}
+
+#[test]
+fn signal_to_the_process_group_reaches_the_command_once() {
+    let laptop = Laptop(directory());
+    let mut running = start_in_own_group(&laptop, "");
+
+    // ketcd is stopped until the command has handled the signal, because two signals that come together would merge.
+    running.signal(Signal::STOP);
+    kill_process_group(Pid::from_child(&running.child), Signal::TERM).unwrap();
+    assert_eq!(running.line(), "TERM");
+    running.signal(Signal::CONT);
+
+    running.signal(Signal::USR2);
+    assert_eq!(running.line(), "USR2");
+    assert_eq!(running.exit_code(), Some(0));
+}
+
+#[test]
+fn signal_to_the_process_group_is_passed_on_to_a_command_that_has_left_the_group() {
+    let laptop = Laptop(directory());
+    let mut running = start_in_own_group(&laptop, "setsid");
+
+    kill_process_group(Pid::from_child(&running.child), Signal::TERM).unwrap();
+    assert_eq!(running.line(), "TERM");
+
+    running.signal(Signal::USR2);
+    assert_eq!(running.exit_code(), Some(0));
+}
+
+/// A debugger stops at Ctrl-C, and then reads its commands from the terminal.
+#[test]
+fn command_reads_from_the_terminal_after_ctrl_c() {
+    let laptop = Laptop(directory());
+    let script =
+        "trap 'read answer; echo got $answer; exit 4' INT; echo started; while :; do sleep 0.1; done";
+    std::fs::write(laptop.0.path().join("command"), script).unwrap();
+    let mut terminal =
+        laptop.start("script -qec 'stty -echo; exec ketcd dev --log-level error -- sh command' /dev/null");
+    assert_eq!(terminal.line(), "started");
+
+    terminal.child.stdin.as_ref().unwrap().write_all(b"\x03continue\n").unwrap();
+    assert_eq!(terminal.line(), "got continue");
+    assert_eq!(terminal.exit_code(), Some(4));
+}
+
 /// `setsid` takes the command off the terminal, so it gets only the signals that are passed on.
 #[test]
 fn ctrl_c_which_the_terminal_sends_to_both_is_not_passed_on() {
@@ -197,6 +253,25 @@ fn data_is_removed_at_sighup_and_by_the_next_start_after_sigkill() {
     assert_eq!(laptop.folders(), 1);
     hung_up.signal(Signal::HUP);
     assert_eq!((hung_up.exit_code(), laptop.folders()), (Some(0), 0));
+}
+
+#[test]
+fn data_that_is_removed_under_a_running_broker_does_not_block_the_next_start() {
+    let laptop = Laptop(directory());
+    let dev = |options: &str| format!("ketcd dev --data data {options}");
+
+    for options in ["", "--tiered", "--nodes 3"] {
+        let script =
+            "echo hi | ketcd topic produce t && rm -r data; ketcd topic create late --timeout 2s; true";
+        assert_eq!(laptop.run(&format!("{} -- sh -c '{script}'", dev(options))).0, 0);
+        assert!(!laptop.0.path().join("data").exists(), "{options}: the folder is back");
+    }
+
+    let script =
+        "echo hi | ketcd topic produce t && rm -r data/*; ketcd topic create late --timeout 2s; true";
+    assert_eq!(laptop.run(&format!("{} -- sh -c '{script}'", dev(""))).0, 0);
+    let (code, text) = laptop.run(&format!("{} -- ketcd topic list -o json", dev("")));
+    assert!(code == 0 && text.starts_with("[]"), "{text}");
 }
 
 #[test]

@@ -1,6 +1,9 @@
 //! Inputs as people save them, and inputs with a line that cannot be written.
 
-use harness::Broker;
+use std::io::Write as _;
+use std::process::Stdio;
+
+use harness::{Broker, program};
 
 const TOO_LARGE: usize = 2 << 20;
 
@@ -82,4 +85,66 @@ fn lines_are_sent_in_batches_that_the_topic_takes() {
     broker.run_with(&["topic", "produce", topic], &lines).ok();
     let written = broker.run(&["topic", "consume", topic, "--from", "start", "-e"]).ok();
     assert_eq!(written, lines);
+}
+
+#[test]
+fn whole_input_is_one_record_with_exactly_its_bytes() {
+    let broker = Broker::start_ephemeral(&["--topic", "t:1"]);
+    let folder = harness::directory();
+    let file = folder.path().join("picture");
+    std::fs::write(&file, b"\xff\xfe\0\r\n\n").unwrap();
+
+    broker.run(&["topic", "produce", "t", "--whole", "-f", file.to_str().unwrap()]).ok();
+    let ended = broker.run_with(&["topic", "produce", "t", "--whole", "--key", "k"], "{\n  \"id\": 1\n}\n");
+    assert!(!ended.stderr.contains("warning"), "{ended:?}");
+
+    let sizes = broker.run(&["topic", "consume", "t", "--from", "start", "-e", "-f", "%k:%S "]).ok();
+    assert_eq!(sizes, ":6 k:14 ");
+}
+
+#[test]
+fn indented_json_record_is_read_whole_in_every_encoding_of_editors() {
+    let broker = Broker::start_ephemeral(&["--topic", "t:1"]);
+    let folder = harness::directory();
+    let file = folder.path().join("record.json");
+
+    for (how, bytes) in saved("{\n  \"key\": \"k\",\n  \"value\": \"v\"\n}\n") {
+        std::fs::write(&file, bytes).unwrap();
+        let ended =
+            broker.run(&["topic", "produce", "t", "--whole", "-i", "json", "-f", file.to_str().unwrap()]);
+        assert_eq!(ended.code, 0, "{how}: {ended:?}");
+    }
+    assert_eq!(
+        broker.run(&["topic", "consume", "t", "--from", "start", "-e", "-f", "%k%s"]).ok(),
+        "kv".repeat(5)
+    );
+}
+
+#[test]
+fn document_that_is_split_into_lines_gets_a_warning_and_lines_of_json_get_none() {
+    let broker = Broker::start_ephemeral(&["--topic", "t:1"]);
+    let warns = |input| broker.run_with(&["topic", "produce", "t"], input).stderr.contains("--whole");
+
+    assert!(warns("{\n  \"id\": 1\n}\n"));
+    assert!(warns("<?xml version=\"1.0\"?>\n<a/>\n"));
+    assert!(!warns("{\"id\": 1}\n{\"id\": 2}\n"));
+}
+
+#[test]
+fn line_that_a_terminal_has_cut_gets_a_warning() {
+    let broker = Broker::start_ephemeral(&["--topic", "t:1"]);
+    let produce =
+        format!("{} topic produce t -b {} --timeout 1m", program::path().display(), broker.bootstrap());
+    let mut script = harness::process::command("script");
+    script.args(["-qec", &produce, "/dev/null"]).stdin(Stdio::piped()).stdout(Stdio::piped());
+
+    let terminal = script.spawn().unwrap();
+    terminal
+        .stdin
+        .as_ref()
+        .unwrap()
+        .write_all(format!("short\n{}\n\x04", "x".repeat(5_000)).as_bytes())
+        .unwrap();
+    let screen = String::from_utf8(terminal.wait_with_output().unwrap().stdout).unwrap();
+    assert!(screen.contains("cut line 2") && !screen.contains("cut line 1"), "{screen}");
 }

@@ -155,6 +155,30 @@ const fn remedy_of(error: ErrorCode) -> Option<&'static str> {
         ErrorCode::KafkaStorageError => Some(
             "the broker's disk is full or failed, or the bucket of a tiered topic cannot be used: ketcd cluster health",
         ),
+        ErrorCode::PolicyViolation => Some(
+            "a limit or a setting of the cluster forbids this; list the settings: ketcd config describe --all",
+        ),
+        ErrorCode::TopicDeletionDisabled => Some(
+            "the brokers have delete.topic.enable=false; to delete only the records: ketcd topic trim NAME --before end",
+        ),
+        ErrorCode::InvalidRecord => {
+            Some("a compacted topic needs a key for each record: --key KEY, or -k SEPARATOR")
+        }
+        ErrorCode::InvalidTimestamp => Some(
+            "the topic limits timestamps with message.timestamp.before.max.ms and message.timestamp.after.max.ms; check the producer's clock",
+        ),
+        ErrorCode::InvalidPartitions => Some(
+            "a topic has at least one partition, and their number can only grow: ketcd topic describe NAME",
+        ),
+        ErrorCode::InvalidReplicaAssignment => Some("list the brokers: ketcd cluster brokers"),
+        ErrorCode::OffsetOutOfRange => Some("show the first and the last offsets: ketcd topic describe NAME"),
+        ErrorCode::TransactionalIdNotFound => Some("list the transactional ids: ketcd txn list"),
+        ErrorCode::LeaderNotAvailable
+        | ErrorCode::CoordinatorNotAvailable
+        | ErrorCode::EligibleLeadersNotAvailable => {
+            Some("a partition has no leader; find out why: ketcd cluster health")
+        }
+        ErrorCode::ThrottlingQuotaExceeded => Some("try again later, or raise the quota: ketcd quota list"),
         _ => None,
     }
 }

@@ -1,4 +1,4 @@
-//! Outgoing TCP connections: to brokers, to etcd and to token providers.
+//! Outgoing TCP connections: to brokers, to etcd and to token providers. [`loopback`] lets a server listen on both loopback addresses.
 //!
 //! - The look-up of a name has its own time limit, which is that of the system's resolver with dead name servers.
 //! - All addresses of a name are tried, and one that drops packets delays the next only briefly.
@@ -7,6 +7,7 @@
 
 mod attempts;
 mod dns;
+pub mod loopback;
 pub mod relay;
 #[cfg(test)]
 mod tests;

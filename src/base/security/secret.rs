@@ -41,6 +41,7 @@ pub fn kept_password(path: &Path) -> io::Result<String> {
     let mut password = password_in(&text).to_owned();
     if password.is_empty() {
         password = random::uuid().simple().to_string();
+        small_file::create_directory_of(path)?;
         small_file::replace_secret(path, password.as_bytes())?;
     }
     Ok(password)

@@ -7,7 +7,7 @@ use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, getpgid, getpgrp, kill_process};
 
 use super::os::ParentDeathSignal;
 
@@ -89,6 +89,11 @@ impl Child {
     /// Its process id.
     pub fn pid(&self) -> u32 {
         self.process.id()
+    }
+
+    /// Whether a signal to the process group of this process reaches the child too.
+    pub fn shares_process_group(&self) -> bool {
+        getpgid(Some(Pid::from_child(&self.process))) == Ok(getpgrp())
     }
 
     /// How it ended; `None` while it runs.

@@ -9,6 +9,7 @@
 pub mod blocking;
 pub mod child;
 pub mod files;
+pub mod group_signals;
 pub mod host;
 mod os;
 pub mod program;

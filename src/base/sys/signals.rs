@@ -5,6 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use futures_util::FutureExt as _;
 use futures_util::future::select_all;
 pub use rustix::process::Signal;
 use tokio::signal::unix::{self, SignalKind};
@@ -33,6 +34,13 @@ impl Signals {
 
     pub async fn recv(&mut self) -> Received {
         select_all(self.0.iter_mut().map(|listener| Box::pin(listener.recv()))).await.0
+    }
+
+    /// Discards `signal` if it has arrived, and [`Signals::recv`] has not returned it yet.
+    pub fn discard(&mut self, signal: Signal) {
+        for listener in self.0.iter_mut().filter(|listener| listener.signal == signal) {
+            listener.stream.recv().now_or_never();
+        }
     }
 }
 

@@ -198,5 +198,6 @@
 //! - **X13** What a client sends cannot forge or flood the log.
 //! - **X15** If clients authenticate, the connection to etcd uses TLS.
 //! - **X16** The admin port listens on loopback by default. Elsewhere, details need a token or a login if clients authenticate. It changes
-//!   something only with `admin.actions.enable`, within the ACLs of a user, and never for a token.
+//!   something only with `admin.actions.enable`, within the ACLs of a user, and never for a token. It deletes something or changes a
+//!   setting only with `admin.actions.destructive.enable` too.
 //! - **X18** A configuration that a client sends cannot read files.

@@ -47,11 +47,14 @@ use tonic::transport::server::TcpIncoming;
 pub use file::FileError;
 pub use store::Retention;
 
+use crate::net::loopback;
 use crate::security::Secret;
 use crate::types::{Clock, task};
 use service::{AuthServer, CheckToken, Login, Service};
 use writer::Writer;
 
+/// The size of the accept queue on `::1`.
+const BACKLOG: i32 = 128;
 /// The etcd version of the API, returned by the status call.
 pub const API_VERSION: &str = "3.5.21";
 /// Name of the store's file in a data directory.
@@ -177,7 +180,10 @@ impl EmbeddedEtcd {
                 endpoint: Arc::clone(&endpoint),
             };
             task::spawn_tracked(&tasks, expiry::run(service.clone()));
-            task::spawn_tracked(&tasks, serve(listener, service, closing.clone()));
+            let on_ipv6 = loopback::listen_on_ipv6_too(address, BACKLOG).map(TcpListener::from_std);
+            for listener in on_ipv6.and_then(Result::ok).into_iter().chain([listener]) {
+                task::spawn_tracked(&tasks, serve(listener, service.clone(), closing.clone()));
+            }
             Ok(Self { address, endpoint, closing: closing.drop_guard(), tasks, closed })
         })
     }

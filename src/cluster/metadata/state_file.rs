@@ -17,6 +17,7 @@ use super::error::MetadataError;
 use super::image::ClusterImage;
 use super::keys::Position;
 use super::restore::last_write::LastWrite;
+use crate::sys::files::presence::Presence;
 use crate::sys::files::small_file;
 use crate::types::{RestoreId, task};
 
@@ -98,6 +99,7 @@ pub struct StateFile(Arc<Inner>);
 struct Inner {
     path: PathBuf,
     directory_identity: (u64, u64),
+    presence: Presence,
     state: Mutex<PersistedSession>,
     /// What the file contains. Locked during a write.
     written: Mutex<PersistedSession>,
@@ -133,7 +135,8 @@ impl StateFile {
         if state.directory_identity != directory_identity {
             state.lease = 0;
         }
-        Ok(Self(Arc::new(Inner { path, directory_identity, state: Mutex::new(state), written })))
+        let presence = Presence::of(directory);
+        Ok(Self(Arc::new(Inner { path, directory_identity, presence, state: Mutex::new(state), written })))
     }
 
     /// The present content.
@@ -168,8 +171,11 @@ impl StateFile {
             let Some(mut written) = self.0.written.try_lock() else { return Ok(()) };
             if *written != state {
                 let bytes = serde_json::to_vec(&state).map_err(|error| failed(error.to_string()))?;
-                small_file::replace_unsynced(&self.0.path, &bytes)
-                    .map_err(|error| failed(error.to_string()))?;
+                // The broker may have other log directories, so it goes on with the state in memory.
+                if !self.0.presence.has_vanished() {
+                    small_file::replace_unsynced(&self.0.path, &bytes)
+                        .map_err(|error| failed(error.to_string()))?;
+                }
                 written.clone_from(&state);
             }
             drop(written);

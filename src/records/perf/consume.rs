@@ -10,12 +10,19 @@ use crate::admin::prelude::*;
 pub fn drive(
     run: &Run,
     mut reader: PartitionReader,
-    restart: Option<(i64, i64)>,
+    mut restart: Option<(i64, i64)>,
 ) -> LocalBoxFuture<'_, Outcome> {
     Box::pin(async move {
         loop {
             let since = run.now();
-            let fetched = reader.fetch().await?;
+            let fetched = match reader.fetch().await {
+                Ok(fetched) => fetched,
+                Err(_) if reader.skip_deleted().await == Ok(true) => {
+                    restart = restart.map(|(_, end)| (reader.next, end));
+                    continue;
+                }
+                Err(error) => return Err(error),
+            };
             run.latency(&run.latencies, since);
             run.count(fetched.records, fetched.bytes);
             if let Some((start, end)) = restart

@@ -5,9 +5,11 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::admin::client::leader;
+use crate::admin::client::offsets::START;
 use crate::admin::client::records::{fetch_request, version_max};
 use crate::admin::prelude::*;
 use crate::client::BrokerConn;
+use crate::client::inter_broker::{offsets_of_topic, offsets_request};
 use crate::protocol::records::batch::{BatchError, split};
 
 /// How long a broker may wait for a record.
@@ -44,6 +46,17 @@ impl PartitionReader {
         self.bytes_max = bytes_max;
         self.checks_crc = checks_crc;
         self
+    }
+
+    /// Moves to the start of the log, if retention has deleted the next records. Returns whether it did.
+    pub async fn skip_deleted(&mut self) -> Outcome<bool> {
+        let topic = offsets_of_topic(&name_of(&self.topic), [self.partition].into_iter(), START);
+        let response = self.peer.call(&offsets_request(vec![topic])).await?;
+        let start = response.topics.iter().flat_map(|topic| &topic.partitions).map(|it| it.offset).next();
+
+        let Some(start) = start.filter(|start| *start > self.next) else { return Ok(false) };
+        self.next = start;
+        Ok(true)
     }
 
     /// Fetches once.

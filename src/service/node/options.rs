@@ -37,6 +37,7 @@ pub fn server(config: &Config, security: &Security, clock: &Clock) -> ServerOpti
         name: listener.name.as_str().into(),
         host: listener.host.clone(),
         port: listener.port,
+        loopback_ipv6: keys.listeners_loopback_ipv6,
         identification: security.identification(listener),
     });
     let defaults = ServerOptions::new(listeners.collect());

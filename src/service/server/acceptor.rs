@@ -21,6 +21,7 @@ use crate::broker::fetch::{FetchPace, FetchRotation};
 use crate::broker::share::sessions::ShareConnection;
 use crate::handlers::Connection;
 use crate::handlers::dispatch::refused_batches::RefusedBatches;
+use crate::net::loopback;
 use crate::sys;
 use crate::telemetry::events;
 use crate::telemetry::labels::CloseLabel;
@@ -123,7 +124,11 @@ impl Acceptor {
     }
 
     fn hand_over(&self, stream: TcpStream, peer: SocketAddr) {
-        let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
+        let peer = if self.listener.adds_ipv6_loopback() && peer.is_ipv6() {
+            loopback::as_ipv4(peer)
+        } else {
+            SocketAddr::new(peer.ip().to_canonical(), peer.port())
+        };
         let connection = Arc::new(Connection {
             listener: self.listener.name.clone(),
             peer,

@@ -19,6 +19,7 @@ use super::options::ServerOptions;
 use super::runtimes::DataRuntimes;
 use crate::config::ConnectionLimits;
 use crate::handlers::Service;
+use crate::net::loopback;
 use crate::sys;
 use crate::telemetry::line_limit::LineLimit;
 use crate::telemetry::metrics::{Scrape, ScrapeRegistration, on_scrape, report};
@@ -126,7 +127,14 @@ impl BoundServer {
     /// Fails as [`BoundServer::listen`], and if a thread cannot be started. Everything is stopped then.
     pub fn serve(self, service: Arc<dyn Service>) -> Result<Server, ServerError> {
         self.listen()?;
-        let Self { options, listeners, sockets } = self;
+        let Self { options, listeners, mut sockets } = self;
+        // ORDER: another listener may have been configured with such an address, and must get it first.
+        for ((listener, bound), sockets) in options.listeners.iter().zip(&listeners).zip(&mut sockets) {
+            if listener.adds_ipv6_loopback() {
+                sockets.extend(loopback::listen_on_ipv6_too(bound.address, options.backlog));
+            }
+        }
+
         let runtimes = Arc::new(DataRuntimes::start(&options)?);
         let budget = Arc::new(Budget::new(options.queued_bytes_max, options.request_bytes_max));
         let shared = Arc::new(ServerState {

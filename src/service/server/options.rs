@@ -33,6 +33,8 @@ pub struct ListenerOptions {
     pub host: String,
     /// Port to bind; 0 lets the system choose.
     pub port: u16,
+    /// If the host is `127.0.0.1`, the listener also listens on `::1`.
+    pub loopback_ipv6: bool,
     /// How its clients are identified.
     pub identification: ListenerSecurity,
     /// Its connections are accepted beyond `max.connections` and `max.connection.creation.rate`: clients of other listeners cannot use up
@@ -44,7 +46,19 @@ impl ListenerOptions {
     /// A listener for anonymous clients without TLS.
     pub fn plaintext(name: &str, host: &str, port: u16) -> Self {
         let identification = ListenerSecurity::default();
-        Self { name: name.into(), host: host.into(), port, identification, is_protected: false }
+        Self {
+            name: name.into(),
+            host: host.into(),
+            port,
+            loopback_ipv6: false,
+            identification,
+            is_protected: false,
+        }
+    }
+
+    /// Whether the listener gets a socket on `::1` that its host does not name.
+    pub(super) fn adds_ipv6_loopback(&self) -> bool {
+        self.loopback_ipv6 && self.host == "127.0.0.1"
     }
 }
 

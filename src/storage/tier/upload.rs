@@ -143,8 +143,10 @@ impl Upload {
     async fn put_whole(&mut self, store: &Store) -> TierResult {
         store.check_writable()?;
         let whole = self.unsent.get(&0).cloned().unwrap_or_default();
-        let put = store
-            .call(&self.name, |connection, path| async move { connection.objects.put(&path, whole).await });
+        let put = store.call(&self.name, |connection, path| async move {
+            connection.check_folder().await?;
+            connection.objects.put(&path, whole).await
+        });
         put.await.map(drop)
     }
 
@@ -225,6 +227,7 @@ impl Upload {
 }
 
 async fn begin_session(connection: Arc<Connection>, path: Path) -> object_store::Result<Session> {
+    connection.check_folder().await?;
     Ok(match connection.parts() {
         Ok(parts) => Session::Bucket { id: parts.create_multipart(&path).await?, sent: BTreeMap::new() },
         Err(_) => Session::Folder(connection.objects.put_multipart(&path).await?),

@@ -5,6 +5,8 @@ use std::ffi::OsString;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command};
 
+use super::guesses::named;
+
 /// Other names of options.
 const ALIASES: &[(&str, &[&str])] = &[
     ("bootstrap", &["bootstrap-server", "bootstrap-servers", "broker-list", "brokers"]),
@@ -62,7 +64,7 @@ pub fn with_aliases(command: Command) -> Command {
 /// Turns `--topic NAME` into `NAME` if that is the `error`, and the command has such an argument. Returns whether it did.
 pub fn make_argument(root: &Command, arguments: &mut Vec<OsString>, error: &clap::Error) -> bool {
     let Some(unknown) = unknown_option(error) else { return false };
-    let names = named(root, arguments).get_positionals().filter_map(Arg::get_value_names).flatten();
+    let names = named(root, arguments).0.get_positionals().filter_map(Arg::get_value_names).flatten();
     let mut options = names.flat_map(|name| {
         FOR_ARGUMENTS.iter().filter(move |(it, _)| name == it).flat_map(|(_, options)| options)
     });
@@ -84,9 +86,10 @@ pub fn make_argument(root: &Command, arguments: &mut Vec<OsString>, error: &clap
 /// Names the right option or command in the error about an option of another tool.
 pub fn with_hint(root: &Command, arguments: &[OsString], mut error: clap::Error) -> clap::Error {
     let has =
-        |long: &str| named(root, arguments).get_arguments().any(|option| option.get_long() == Some(long));
+        |long: &str| named(root, arguments).0.get_arguments().any(|option| option.get_long() == Some(long));
     let options = arguments.iter().filter_map(|argument| argument.to_str()?.strip_prefix("--"));
-    if let Some(below) = options.filter_map(|option| named(root, arguments).find_subcommand(option)).next() {
+    if let Some(below) = options.filter_map(|option| named(root, arguments).0.find_subcommand(option)).next()
+    {
         error.insert(ContextKind::SuggestedSubcommand, ContextValue::String(below.get_name().to_owned()));
     }
     let nearest = NEAREST.iter().find(|(theirs, ours)| unknown_option(&error) == Some(theirs) && has(ours));
@@ -122,14 +125,4 @@ fn unknown_option(error: &clap::Error) -> Option<&str> {
         (ErrorKind::UnknownArgument, Some(ContextValue::String(option))) => Some(option),
         _ => None,
     }
-}
-
-/// The command that the first arguments name.
-fn named<'c>(root: &'c Command, arguments: &[OsString]) -> &'c Command {
-    let mut command = root;
-    for argument in arguments.iter().skip(1) {
-        let Some(below) = command.find_subcommand(argument) else { break };
-        command = below;
-    }
-    command
 }

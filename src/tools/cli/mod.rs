@@ -22,6 +22,7 @@ pub mod config;
 pub mod doctor;
 pub mod exit;
 pub mod group;
+mod guesses;
 mod kafka_tools;
 pub mod log;
 pub mod meta;
@@ -102,7 +103,11 @@ fn parse(mut arguments: Vec<OsString>) -> Result<Cli, clap::Error> {
         match command.try_get_matches_from_mut(&arguments) {
             Ok(matches) => break matches,
             Err(error) if aliases::make_argument(&command, &mut arguments, &error) => {}
-            Err(error) => return Err(aliases::with_hint(&command, &arguments, error)),
+            Err(error) if error.use_stderr() && guesses::make_usual(&command, &mut arguments) => {}
+            Err(error) => {
+                let error = aliases::with_hint(&command, &arguments, error);
+                return Err(guesses::with_safe_hint(&command, &arguments, error));
+            }
         }
     };
     Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))

@@ -72,7 +72,9 @@ fn page(command: &clap::Command) -> Outcome<String> {
 fn write_pages(command: &clap::Command, directory: &Path) -> Outcome {
     let name = command.get_display_name().unwrap_or_else(|| command.get_name());
     let file = directory.join(format!("{name}.1"));
-    small_file::replace_unsynced(&file, page(command)?.as_bytes())
+    let page = page(command)?;
+    small_file::create_directory_of(&file)
+        .and_then(|()| small_file::replace_unsynced(&file, page.as_bytes()))
         .map_err(|error| Error::failure(error.to_string()).at(file.display()))?;
     command.get_subcommands().try_for_each(|below| write_pages(below, directory))
 }

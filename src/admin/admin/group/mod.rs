@@ -3,6 +3,7 @@
 pub mod assignment;
 pub mod blocked;
 pub mod committed;
+pub mod delete;
 pub mod lag;
 pub mod list;
 pub mod members;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::in_sync::{InSyncNeeds, is_under_replicated};
 use super::usage::{Usage, UsageQuery, Usages};
+use crate::admin::client::offsets::{END, START};
 use crate::admin::prelude::*;
 use crate::client::admin::configs::{self, ConfigValue, Resource};
 use crate::types::ids::encode_uuid;
@@ -18,6 +19,40 @@ pub struct ListQuery {
     pub usage: UsageQuery,
     /// How long records are kept.
     pub retention: bool,
+    /// The number of records.
+    pub records: bool,
+}
+
+/// The number of offsets between the starts and the ends of a topic's partitions. A topic has fewer records than that if it is compacted or
+/// has transactions.
+#[derive(Debug, Default, Serialize)]
+pub struct RecordCount {
+    pub records: i64,
+    /// A partition has no leader, or its leader has not told its offsets.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub records_are_incomplete: bool,
+}
+
+impl RecordCount {
+    /// Counts the records of each topic, with two requests to each broker.
+    async fn of_each(cluster: &mut Cluster, topics: &[MetadataResponseTopic]) -> Vec<Self> {
+        // ORDER: both offsets only rise, so a start that is read first is not beyond the end.
+        let starts = cluster.known_offsets(topics, START).await;
+        let ends = cluster.known_offsets(topics, END).await;
+
+        let of_topic = |topic: &MetadataResponseTopic| {
+            let mut count = Self::default();
+            for partition in &topic.partitions {
+                let key = (name_of(topic), partition.partition_index);
+                match (starts.get(&key), ends.get(&key)) {
+                    (Some(Ok(start)), Some(Ok(end))) => count.records += (end - start).max(0),
+                    _ => count.records_are_incomplete = true,
+                }
+            }
+            count
+        };
+        topics.iter().map(of_topic).collect()
+    }
 }
 
 /// The settings that decide how long records are kept. -1: no limit.
@@ -72,6 +107,8 @@ pub struct ListedTopic {
     pub usage: Usage,
     #[serde(flatten)]
     pub retention: Option<Retention>,
+    #[serde(flatten)]
+    pub count: Option<RecordCount>,
 }
 
 impl ListedTopic {
@@ -87,6 +124,7 @@ impl ListedTopic {
         Self {
             usage: usages.of(&name, None),
             retention,
+            count: None,
             name,
             under_min_isr_partitions: NonZeroUsize::new(refusing),
             id: (!topic.topic_id.is_nil()).then(|| encode_uuid(topic.topic_id)),
@@ -115,10 +153,13 @@ pub async fn list(cluster: &mut Cluster, wanted: ListQuery) -> Outcome<Vec<Liste
     let usages = wanted.usage.measure(cluster, &topics).await?;
     let needs = InSyncNeeds::of(cluster, &topics).await;
     let needs = cluster.gaps.note(needs).unwrap_or_default();
+    let counts = if wanted.records { RecordCount::of_each(cluster, &topics).await } else { Vec::new() };
+
+    let mut counts = counts.into_iter();
     let listed = topics.iter().map(|topic| {
         let values = settings.remove(&name_of(topic)).map(|values| values.map_err(Error::from));
         let retention = values.and_then(|values| Retention::of(&cluster.gaps.note(values).ok()?));
-        ListedTopic::of(topic, &usages, retention, &needs)
+        ListedTopic { count: counts.next(), ..ListedTopic::of(topic, &usages, retention, &needs) }
     });
     let mut listed: Vec<_> = listed.collect();
     listed.sort_by(|a, b| a.name.cmp(&b.name));

@@ -8,4 +8,5 @@ pub mod in_sync;
 pub mod list;
 pub mod reassignments;
 pub mod tiers;
+pub mod trim;
 pub mod usage;

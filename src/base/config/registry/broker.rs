@@ -59,6 +59,9 @@ keys! {
         /// content of the file, host or host:port. The broker reads the file again while it runs. Until the file exists, the listener is not
         /// advertised.
         advertised_listeners: Vec<AdvertisedListener> = "advertised.listeners (list not-empty high see=listeners)", set_later;
+        /// Let each listener on 127.0.0.1 also listen on ::1, because localhost may mean both addresses. For ACLs and quotas, a client on
+        /// ::1 then has the address 127.0.0.1.
+        listeners_loopback_ipv6: bool = "listeners.loopback.ipv6 = false (boolean ketcd see=listeners)";
         /// Listeners to whose advertised addresses the broker connects after its start. It reports a problem while the connection is refused, as
         /// at a node port without a Service.
         checked_listeners: Vec<String> = "advertised.listeners.checked (list ketcd see=advertised.listeners)";
@@ -172,6 +175,8 @@ keys! {
         admin_records_open: bool = "admin.records.open = false (boolean ketcd see=admin.listen)";
         /// Let users of the web UI produce a record, create a topic and reset a group's offsets, as far as their ACLs allow it.
         admin_actions_enable: bool = "admin.actions.enable = false (boolean ketcd see=admin.records.open)";
+        /// Together with admin.actions.enable, also let users of the web UI empty and delete a topic, change its settings, and delete a group.
+        admin_actions_destructive_enable: bool = "admin.actions.destructive.enable = false (boolean ketcd see=admin.actions.enable)";
         /// URL of a schema registry with Confluent's API. The web UI decodes Avro, Protobuf and JSON Schema records with its schemas.
         schema_registry_url: Option<String> = "schema.registry.url (string ketcd)";
         /// USER:PASSWORD for the schema registry.

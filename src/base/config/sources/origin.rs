@@ -48,6 +48,7 @@ impl Mode {
                 ("etcd.endpoints", "embedded"),
                 ("etcd.embedded.listen", "127.0.0.1:9292"),
                 ("listeners", "PLAINTEXT://127.0.0.1:9092"),
+                ("listeners.loopback.ipv6", "true"),
                 ("log.dirs", "./ketcd-data"),
                 ("offsets.topic.num.partitions", "3"),
                 ("offsets.topic.replication.factor", "1"),
@@ -60,6 +61,7 @@ impl Mode {
                 ("group.initial.rebalance.delay.ms", "0"),
                 ("admin.records.open", "true"),
                 ("admin.actions.enable", "true"),
+                ("admin.actions.destructive.enable", "true"),
             ],
         }
     }

@@ -4,6 +4,7 @@ pub mod lock;
 pub mod map;
 pub mod owner;
 pub mod pages;
+pub mod presence;
 pub mod read;
 pub mod scratch;
 pub mod sendfile;

@@ -44,12 +44,15 @@ fn temporary(path: &Path) -> PathBuf {
     path.with_file_name(name)
 }
 
-/// Replaces the file at `path` by one with `contents`, creating its directory if needed. If the process dies, either the old or the
-/// new file exists. Not synced: after a power failure the file may be old, empty or absent.
+/// Creates the directory of the file at `path`, if it is missing. A running broker must not call this for a log directory: if that has
+/// vanished, a few new files in its place would block the next start.
+pub fn create_directory_of(path: &Path) -> io::Result<()> {
+    path.parent().map_or(Ok(()), fs::create_dir_all)
+}
+
+/// Replaces the file at `path` by one with `contents`. Its directory must exist. If the process dies, either the old or the new file exists.
+/// The file is not synced, so after a power failure it may be old, empty or absent.
 pub fn replace_unsynced(path: &Path, contents: &[u8]) -> io::Result<()> {
-    if let Some(directory) = path.parent() {
-        fs::create_dir_all(directory)?;
-    }
     let temporary = temporary(path);
     let mut file = fs::File::create(&temporary)?;
     file.write_all(contents)?;
@@ -66,9 +69,6 @@ pub fn append_secret(path: &Path, contents: &[u8]) -> io::Result<()> {
 
 /// As [`replace_unsynced`], for a file that only this user may read, and synced.
 pub fn replace_secret(path: &Path, contents: &[u8]) -> io::Result<()> {
-    if let Some(directory) = path.parent() {
-        fs::create_dir_all(directory)?;
-    }
     let temporary = temporary(path);
     // The mode applies to new files only.
     remove(&temporary)?;

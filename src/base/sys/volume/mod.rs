@@ -55,6 +55,12 @@ impl Volume {
     pub fn open(root: &Path) -> io::Result<Arc<Self>> {
         may_block("mkdir");
         fs::create_dir_all(root)?;
+        Self::open_existing(root)
+    }
+
+    /// The volume at `root`, which must exist.
+    pub fn open_existing(root: &Path) -> io::Result<Arc<Self>> {
+        may_block("open");
         let root = root.canonicalize()?;
         let directory = File::open(&root)?;
         Ok(Arc::new(Self { directory, root, faults: Faults::default(), pending: PendingCalls::default() }))

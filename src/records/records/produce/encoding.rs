@@ -3,6 +3,7 @@
 use serde::Deserialize;
 
 use super::input::Line;
+use super::lines::as_utf_8;
 use crate::admin::prelude::*;
 use crate::records::registry_error;
 use crate::schemas::{Decoder, Encoder, Role};
@@ -59,7 +60,7 @@ impl Encoding {
             if let Some(encoder) = encoder
                 && let Some(text) = bytes.take()
             {
-                *bytes = Some(encode(encoder, role, json.unwrap_or(text)).await?);
+                *bytes = Some(encode(encoder, role, json.unwrap_or_else(|| as_utf_8(text))).await?);
                 line.headers.retain(|(name, _)| name != role.header());
             }
         }

@@ -10,8 +10,13 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use tokio::sync::mpsc;
 
-use super::lines::Lines;
+use super::lines::{Lines, as_utf_8};
 use crate::admin::prelude::*;
+
+/// A terminal discards the rest of a longer line without a notice.
+const TERMINAL_LINE_BYTES_MAX: usize = if cfg!(target_os = "linux") { 4095 } else { 1023 };
+/// The most bytes that are read for one record from a whole input, which may have no end.
+const WHOLE_BYTES_MAX: u64 = 1 << 30;
 
 /// The record in a line.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -116,9 +121,29 @@ pub struct LineFormat {
     pub separator: Option<Vec<u8>>,
     pub key: Option<Vec<u8>>,
     pub null: bool,
+    /// The whole input is one record.
+    pub is_whole: bool,
+    /// The input is a terminal, which cuts long lines.
+    pub is_typed: bool,
+    /// Gets a warning about a line that is probably only a piece of what the user wants to send.
+    pub warn: Option<fn(&str)>,
 }
 
 impl LineFormat {
+    fn check_for_piece(&self, number: u64, line: &[u8]) {
+        let Some(warn) = self.warn else { return };
+        if self.is_typed && line.len() == TERMINAL_LINE_BYTES_MAX {
+            warn(&format!(
+                "the terminal has probably cut line {number} at {TERMINAL_LINE_BYTES_MAX} bytes; send a long record from a file: --whole -f FILE"
+            ));
+        }
+        if number == 1 && !self.is_whole && !self.is_json && begins_document(line) {
+            warn(
+                "the input looks like a document of several lines, but each line becomes a record; --whole sends it as one record",
+            );
+        }
+    }
+
     fn cut(&self, line: &[u8]) -> Result<Line, String> {
         if self.is_json {
             return of_json(line);
@@ -142,19 +167,50 @@ impl LineFormat {
     }
 }
 
+/// Whether this is the first line of indented JSON or of XML.
+fn begins_document(line: &[u8]) -> bool {
+    let line = line.trim_ascii();
+    let is_open_json =
+        matches!(line.first(), Some(b'{' | b'[')) && matches!(line.last(), Some(b'{' | b'[' | b','));
+    is_open_json || (line.starts_with(b"<?xml") && line.ends_with(b"?>"))
+}
+
+/// The record that is the whole input. Its value has exactly the bytes of the input, unless the input is JSON that describes a record.
+fn read_whole(input: impl Read, format: &LineFormat) -> Outcome<Line> {
+    let mut bytes = Vec::new();
+    input.take(WHOLE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(unreadable)?;
+    if bytes.len() as u64 > WHOLE_BYTES_MAX {
+        return Err(Error::failure(format!("the input has more than {}", words::bytes(WHOLE_BYTES_MAX))));
+    }
+
+    for (number, line) in (1..).zip(bytes.split(|byte| *byte == b'\n')) {
+        format.check_for_piece(number, line);
+    }
+    let size_bytes = bytes.len();
+    let bytes = if format.is_json { as_utf_8(bytes) } else { bytes };
+    Ok(Line { size_bytes, ..format.cut(&bytes).map_err(Error::failure)? })
+}
+
+fn unreadable(error: std::io::Error) -> Error {
+    Error::failure(format!("cannot read: {error}"))
+}
+
 /// The number of a line in the input, with its record or with what is wrong.
 pub type Numbered = (u64, Outcome<Line>);
 
 /// Sends all lines to the sender, up to the first invalid one. If lines have keys, empty lines at the end of the input are no records.
 pub fn read_lines(input: impl Read, cut: &LineFormat, lines: &mpsc::Sender<Numbered>) {
-    let unreadable = |error: std::io::Error| Error::failure(format!("cannot read: {error}"));
+    if cut.is_whole {
+        return drop(lines.blocking_send((1, read_whole(input, cut))));
+    }
+
     let input = match Lines::new(BufReader::with_capacity(256 << 10, input)) {
         Ok(input) => input,
         Err(error) => return drop(lines.blocking_send((1, Err(unreadable(error))))),
     };
 
     let help = if cut.is_json {
-        r#"each line is one record: {"key": "k", "value": "v"}"#
+        r#"each line is one record: {"key": "k", "value": "v"}; with --whole, the record may have several lines"#
     } else {
         "-k names the separator; --key gives all records one key"
     };
@@ -162,6 +218,10 @@ pub fn read_lines(input: impl Read, cut: &LineFormat, lines: &mpsc::Sender<Numbe
 
     let mut first_empty = None;
     for (number, line) in (1..).zip(input) {
+        if let Ok(line) = &line {
+            cut.check_for_piece(number, line);
+        }
+
         let numbered = match (line, first_empty) {
             (Err(error), _) => (number, Err(unreadable(error))),
             (Ok(line), _) if cut.is_json && line.trim_ascii().is_empty() => continue,
@@ -191,7 +251,7 @@ mod tests {
         null: bool,
         line: &str,
     ) -> Result<(Option<String>, Option<String>), String> {
-        let cut = LineFormat { separator: separator.map(Into::into), key: None, null, is_json: false };
+        let cut = LineFormat { separator: separator.map(Into::into), null, ..LineFormat::default() };
         let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
         cut.cut(line.as_bytes()).map(|line| (line.key.map(text), line.value.map(text)))
     }

@@ -15,6 +15,7 @@ use crate::metadata::backup::changes::{self, Change};
 use crate::metadata::backup::{Backup, FILE_NAME};
 use crate::metadata::image::ClusterImage;
 use crate::sys::Volume;
+use crate::sys::files::presence::Presence;
 use crate::sys::files::small_file;
 use crate::types::{Millis, task};
 
@@ -64,8 +65,13 @@ pub async fn run(cx: Arc<BrokerContext>, directory: PathBuf, stop: CancellationT
             let revision = image.events_revision;
             let now = cx.clock.now_ms();
             let write = task::spawn_blocking(move || {
-                let result =
-                    if is_whole { copies.write_whole(&image, now) } else { copies.write(&image, now) };
+                let result = if copies.presence.has_vanished() {
+                    Err(io::Error::other("the first log directory was removed or emptied"))
+                } else if is_whole {
+                    copies.write_whole(&image, now)
+                } else {
+                    copies.write(&image, now)
+                };
                 (copies, result)
             });
             // The blocking task returns an error only after a panic.
@@ -106,6 +112,7 @@ pub async fn run(cx: Arc<BrokerContext>, directory: PathBuf, stop: CancellationT
 /// The backup and the earlier states.
 struct BackupFiles {
     directory: PathBuf,
+    presence: Presence,
     /// The state that the files have, if this process wrote them.
     present: Option<Arc<ClusterImage>>,
     /// The file with changes is not empty.
@@ -118,11 +125,18 @@ struct BackupFiles {
 
 impl BackupFiles {
     fn open(directory: PathBuf) -> io::Result<Self> {
-        let entries = Volume::open(&directory)?.list("")?.unwrap_or_default();
+        let entries = Volume::open_existing(&directory)?.list("")?.unwrap_or_default();
         let mut earlier: Vec<Millis> = entries.iter().filter_map(|entry| time_in(&entry.name)).collect();
         earlier.sort_unstable();
         let kept_at = earlier.last().copied();
-        Ok(Self { directory, present: None, has_changes: false, earlier, kept_at })
+        Ok(Self {
+            presence: Presence::of(&directory),
+            directory,
+            present: None,
+            has_changes: false,
+            earlier,
+            kept_at,
+        })
     }
 
     /// Writes only what has changed, if that is possible.

@@ -21,6 +21,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
+use crate::net::loopback;
 use crate::security::Secret;
 use crate::security::stream::{self, Stream};
 use crate::security::tls::Tls;
@@ -141,17 +142,34 @@ pub(in crate::server) async fn check(
     (StatusCode::UNAUTHORIZED, text).into_response()
 }
 
+/// The listening sockets of the admin port.
+pub(in crate::server) struct Sockets {
+    pub listener: TcpListener,
+    /// A port on `127.0.0.1` is also open on `::1`, if the machine allows that.
+    pub on_ipv6: Option<TcpListener>,
+}
+
+impl Sockets {
+    async fn accept(&self) -> std::io::Result<(TcpStream, SocketAddr)> {
+        let Some(on_ipv6) = &self.on_ipv6 else { return self.listener.accept().await };
+        tokio::select! {
+            accepted = self.listener.accept() => accepted,
+            accepted = on_ipv6.accept() => accepted.map(|(socket, client)| (socket, loopback::as_ipv4(client))),
+        }
+    }
+}
+
 /// Serves connections until `stop`, and then lets them finish their response. TLS handshakes do not hold up others. Above
 /// [`CONNECTIONS_MAX`] the oldest connection is closed: probes must get their response, and logs need the other file descriptors.
 pub(in crate::server) async fn serve(
-    listener: TcpListener,
+    sockets: Sockets,
     tls: Option<Arc<Tls<ServerConfig>>>,
     router: Router,
     stop: CancellationToken,
 ) {
     let connections = TaskTracker::new();
     let mut newest: VecDeque<DropGuard> = VecDeque::new();
-    while let Some(accepted) = stop.run_until_cancelled(listener.accept()).await {
+    while let Some(accepted) = stop.run_until_cancelled(sockets.accept()).await {
         let Ok((socket, client)) = accepted else {
             // Most likely there are too many open files.
             tokio::time::sleep(AFTER_ERROR).await;

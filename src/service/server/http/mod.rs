@@ -20,8 +20,9 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use self::access::AdminAccess;
+use self::access::{AdminAccess, Sockets};
 use super::listener::{self, ServerError};
+use crate::net::loopback;
 use crate::protocol::apis;
 use crate::telemetry::exposition::Format;
 use crate::telemetry::metrics;
@@ -123,9 +124,12 @@ impl AdminServer {
         let listener = listener::open(address, BACKLOG).map_err(refused)?;
         let address = listener.local_addr().map_err(|error| refused((address, error)))?;
         let listener = TcpListener::from_std(listener).map_err(|error| refused((address, error)))?;
+        let on_ipv6 = loopback::listen_on_ipv6_too(address, BACKLOG).map(TcpListener::from_std);
+        let sockets = Sockets { listener, on_ipv6: on_ipv6.and_then(Result::ok) };
+
         let stop = CancellationToken::new();
         let tls = access.tls.clone();
-        let task = task::spawn(access::serve(listener, tls, router(source, web_ui, access), stop.clone()));
+        let task = task::spawn(access::serve(sockets, tls, router(source, web_ui, access), stop.clone()));
         Ok(Self { address, stop, task })
     }
 

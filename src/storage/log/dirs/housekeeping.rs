@@ -171,6 +171,8 @@ impl HousekeepingState {
         if log_dir.is_full() {
             self.active.iter().for_each(Log::free_space);
             log_dir.end_delete_delays();
+        } else {
+            self.active.iter().filter(|log| log.has_deleted_segments()).for_each(Log::free_space);
         }
         if checkpoint(log_dir, self.active.iter().filter(|log| log.is_in(log_dir)), &due) {
             log_dir.delete_due_files(elapsed_ms);

@@ -10,6 +10,7 @@ mod warning;
 
 use std::collections::BTreeMap;
 use std::error::Error;
+use std::path::PathBuf;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,6 +32,7 @@ use crate::config::StoreConfig;
 use crate::config::url::{Url, is_name};
 use crate::security::{Secret, http};
 use crate::sys::files::read;
+use crate::types::task;
 use crate::types::text::{printable, shortened};
 
 /// Callers repeat their work anyway, and a lasting failure should be reported soon.
@@ -74,9 +76,23 @@ pub struct Connection {
     pub(super) lifecycle: Option<LifecycleReader>,
     pub(super) warnings: Vec<SetupWarning>,
     secrets: Vec<Secret>,
+    /// The path of a store that is a folder.
+    folder: Option<PathBuf>,
 }
 
 impl Connection {
+    /// Fails if the store is a folder that has vanished. A write would create it again, on the disk below a lost volume or in a data
+    /// directory that was removed.
+    pub(super) async fn check_folder(&self) -> object_store::Result<()> {
+        let Some(folder) = self.folder.clone() else { return Ok(()) };
+        match task::spawn_blocking(move || read::is_directory(&folder)).await {
+            Ok(true) => Ok(()),
+            _ => {
+                Err(object_store::Error::Generic { store: "folder", source: "the folder is missing".into() })
+            }
+        }
+    }
+
     /// The calls for the single parts of an upload, which a folder lacks.
     pub(super) fn parts(&self) -> object_store::Result<&dyn MultipartStore> {
         self.parts
@@ -123,7 +139,14 @@ fn folder(path: &str) -> Result<Connection, SetupError> {
     read::directory(path.as_ref()).map_err(|error| failed(&error))?;
     let folder = LocalFileSystem::new_with_prefix(path).map_err(|error| failed(&error))?;
     let objects = Arc::new(folder.with_fsync(true).with_automatic_cleanup(true));
-    Ok(Connection { objects, parts: None, lifecycle: None, warnings: Vec::new(), secrets: Vec::new() })
+    Ok(Connection {
+        objects,
+        parts: None,
+        lifecycle: None,
+        warnings: Vec::new(),
+        secrets: Vec::new(),
+        folder: Some(path.into()),
+    })
 }
 
 fn environment(prefix: &str) -> Entries {
@@ -184,6 +207,7 @@ impl Cloud<'_> {
     fn connection(&self, bucket: impl ObjectStore + MultipartStore) -> Connection {
         let store = Arc::new(PrefixStore::new(bucket, self.prefix.clone()));
         Connection {
+            folder: None,
             objects: store.clone(),
             parts: Some(store),
             lifecycle: None,

@@ -129,9 +129,11 @@ impl Joined {
 
 pub fn write_file(plan: &Plan, data: &Path) -> Outcome {
     let path = data.join(FILE_NAME);
+    let failed = |error| Error::cannot_write(&path, &error);
+    small_file::create_directory_of(&path).map_err(failed)?;
+
     // It contains the SCRAM credentials of users.
-    small_file::replace_secret(&path, &Part::of(plan).encode()?)
-        .map_err(|error| Error::cannot_write(&path, &error))
+    small_file::replace_secret(&path, &Part::of(plan).encode()?).map_err(failed)
 }
 
 /// What to do after [`write_file`].

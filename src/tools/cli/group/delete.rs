@@ -2,6 +2,7 @@
 
 use crate::admin::client::coordinators::Kind;
 use crate::admin::group::committed::Offsets;
+use crate::admin::group::delete::delete;
 use crate::admin::group::members::describe_existing;
 use crate::admin::group::{group_id, share};
 use crate::cli::prelude::*;
@@ -76,15 +77,7 @@ fn line(row: &Deleted) -> String {
 }
 
 async fn delete_group(cluster: &mut Cluster, name: &str, dry_run: bool) -> Outcome<Deleted> {
-    let group = describe_existing(cluster, name).await?;
-    group.refuse_if_active("deleted")?;
-    let offsets = group.offsets(cluster).await?.values().map(|partitions| partitions.len()).sum();
-    if !dry_run {
-        let request = |_| DeleteGroupsRequest::default().with_groups_names(vec![group_id(name)]);
-        let code = |response: &DeleteGroupsResponse| response.results.first().map_or(0, |it| it.error_code);
-        let response = cluster.call_coordinator(Kind::Group, name, request, code).await?;
-        cluster.check(format_args!("group {name:?} was not deleted"), code(&response), &None)?;
-    }
+    let offsets = delete(cluster, name, dry_run).await?;
     Ok(Deleted { group: name.to_owned(), topic: None, offsets, deleted: !dry_run })
 }
 

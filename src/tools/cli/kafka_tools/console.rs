@@ -60,7 +60,7 @@ pub async fn produce(args: ProducerArgs) -> Outcome {
     if separator == Some("") {
         return Err(Error::invalid("key.separator is empty"));
     }
-    let format = LineFormat { is_json: false, separator: separator.map(Into::into), key: None, null: false };
+    let format = LineFormat { separator: separator.map(Into::into), ..LineFormat::default() };
 
     let mut cluster = args.server.connect().await?;
     until_topic_has_leader(&mut cluster, &args.topic, API_TIMEOUT).await?;

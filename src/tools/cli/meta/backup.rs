@@ -61,9 +61,9 @@ async fn write_one(args: &BackupArgs) -> Outcome {
     let taken = taken.map_err(|error| args.etcd.error(&error))?;
     let is_one_of_many = args.every.is_some() || args.keep.is_some();
     let is_directory = read::is_directory(&args.to) || (is_one_of_many && !read::exists(&args.to));
-    // Its directory is created with the file.
     let path = if is_directory { args.to.join(name_of(&taken)) } else { args.to.clone() };
     let failed = |error: std::io::Error| Error::cannot_write(&path, &error);
+    small_file::create_directory_of(&path).map_err(failed)?;
     small_file::replace_secret(&path, &taken.encode()).map_err(failed)?;
     // A backup that cannot be read is worth nothing.
     if read_backup(&path)? != taken {

@@ -48,7 +48,8 @@ pub async fn run(args: JoinArgs) -> Outcome {
     let state = initial_cluster_state(&member, &args.etcd, ADMITTED_WITHIN).await?;
 
     let file = format!("{}\ninitial-cluster-state: {state}\n", args.settings.trim_end());
-    small_file::replace_unsynced(&args.to, file.as_bytes())
+    small_file::create_directory_of(&args.to)
+        .and_then(|()| small_file::replace_unsynced(&args.to, file.as_bytes()))
         .map_err(|error| Error::cannot_write(&args.to, &error))
 }
 

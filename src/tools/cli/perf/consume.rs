@@ -64,5 +64,5 @@ pub async fn run(args: ConsumeArgs) -> Outcome {
         "follow": args.follow,
         "partitions": topic.partitions.len(),
     });
-    measure(&run, "consume", settings, &mut cluster, &args.run, readers).await
+    measure(&run, "consume", settings, &mut cluster, &args.run, readers, None).await
 }

@@ -1,8 +1,9 @@
 //! `ketcd perf e2e`: sends records at a steady rate and measures the time until each is acknowledged and until a consumer receives it.
 
+use super::leftovers::Leftovers;
 use super::produce::{PerfProducer, positive};
 use super::report::measure;
-use super::setup::{self, RunArgs};
+use super::setup::RunArgs;
 use crate::admin::client::offsets::END;
 use crate::admin::client::records::Acks;
 use crate::cli::prelude::*;
@@ -47,7 +48,8 @@ pub async fn run(args: E2eArgs) -> Outcome {
         return Err(Error::invalid("--acks 0 has no acknowledgement to measure").help("give 1 or all"));
     }
     let mut cluster = connect(&args.run.connect).await?;
-    let topic = setup::topic(&mut cluster, &args.run).await?;
+    let leftovers = Leftovers::prepare(&mut cluster, &args.run, false).await?;
+    let topic = leftovers.topic.clone();
     let batch = Batch::fill(args.record_size, 1, Codec::None)?;
     let end = cluster.offsets(&topic, END).await?.get(&0).copied().unwrap_or_default();
     let link = PerfProducer::connect(&cluster, &topic, 0, args.acks, &batch).await?;
@@ -64,5 +66,5 @@ pub async fn run(args: E2eArgs) -> Outcome {
         "rate": args.rate,
         "acks": args.acks as i16,
     });
-    measure(&run, "e2e", settings, &mut cluster, &args.run, connections).await
+    measure(&run, "e2e", settings, &mut cluster, &args.run, connections, Some(&leftovers)).await
 }

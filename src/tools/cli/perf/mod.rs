@@ -2,6 +2,7 @@
 
 pub mod consume;
 pub mod e2e;
+mod leftovers;
 pub mod produce;
 pub mod report;
 pub mod setup;

@@ -1,7 +1,8 @@
 //! `ketcd perf produce`: sends the same batch repeatedly on several connections.
 
+use super::leftovers::Leftovers;
 use super::report::measure;
-use super::setup::{self, RunArgs, partition_of};
+use super::setup::{RunArgs, partition_of};
 use crate::admin::client::records::Acks;
 use crate::cli::prelude::*;
 use crate::cli::terminal::input::{acks, codec};
@@ -19,7 +20,10 @@ pub use crate::perf::produce::PerfProducer;
 Examples:
   ketcd perf produce --pid $(pidof ketcd)                          # throughput, CPU per GB
   ketcd perf produce --record-size 100 --batch-bytes 1 --connections 32   # small requests
-  ketcd perf produce --rate 1000 --batch-bytes 1 --baseline -o json       # latency, open loop")]
+  ketcd perf produce --rate 1000 --batch-bytes 1 --baseline -o json       # latency, open loop
+
+The topic ketcd-perf keeps the last 64 MiB of each partition, for ketcd perf consume. With --records, or with a retention \
+such as -c retention.ms=1d, it keeps all records.")]
 pub struct ProduceArgs {
     /// Bytes per record value
     #[arg(long, alias = "records-size", value_name = "BYTES", default_value_t = 1024)]
@@ -63,7 +67,8 @@ pub fn positive(text: &str) -> Result<f64, String> {
 /// Runs the command.
 pub async fn run(args: ProduceArgs) -> Outcome {
     let mut cluster = connect(&args.run.connect).await?;
-    let topic = setup::topic(&mut cluster, &args.run).await?;
+    let leftovers = Leftovers::prepare(&mut cluster, &args.run, args.records.is_some()).await?;
+    let topic = leftovers.topic.clone();
     let batch = Batch::fill(args.record_size, args.batch_bytes, args.compression)?;
 
     let mut run = Run::new(args.records);
@@ -94,5 +99,5 @@ pub async fn run(args: ProduceArgs) -> Outcome {
         "rate": args.rate,
         "partitions": topic.partitions.len(),
     });
-    measure(&run, "produce", settings, &mut cluster, &args.run, connections.collect()).await
+    measure(&run, "produce", settings, &mut cluster, &args.run, connections.collect(), Some(&leftovers)).await
 }

@@ -2,6 +2,7 @@
 
 use futures_util::future::LocalBoxFuture;
 
+use super::leftovers::Leftovers;
 use super::setup::RunArgs;
 use crate::cli::prelude::*;
 use crate::client::admin::topics;
@@ -19,6 +20,7 @@ pub struct Report {
     pub command: &'static str,
     /// The bootstrap broker.
     pub broker: String,
+    pub topic: String,
     /// The options that define the run.
     pub settings: serde_json::Value,
     /// The measured time, warm-up excluded.
@@ -88,6 +90,7 @@ impl Report {
         Self {
             command,
             broker: broker.to_owned(),
+            topic: String::new(),
             settings,
             seconds: round(seconds, 3),
             totals,
@@ -155,6 +158,7 @@ pub async fn measure(
     cluster: &mut Cluster,
     args: &RunArgs,
     connections: Vec<LocalBoxFuture<'_, Outcome>>,
+    leftovers: Option<&Leftovers>,
 ) -> Outcome {
     let plan = Plan {
         warmup: args.warmup,
@@ -165,14 +169,18 @@ pub async fn measure(
     let Measured { totals, before, after } = run.measure(plan, connections).await?;
 
     let mut report = Report::new(command, cluster.address(), settings, totals, &before, &after);
+    report.topic.clone_from(&args.topic);
     report.latency_us = run.latencies.borrow().summary();
     report.end_to_end_us = run.end_to_end.borrow().summary();
     report.tcp_echo_us = run.tcp_echo;
 
+    let mut page = report.page();
     if args.delete {
         topics::delete(&mut cluster.first, std::slice::from_ref(&args.topic), &[]).await?;
+    } else if let Some(leftovers) = leftovers {
+        page += &leftovers.finish(cluster, totals).await;
     }
-    args.output.print(&report, |_| Screen::lines(&report.page()))
+    args.output.print(&report, |_| Screen::lines(&page))
 }
 
 /// The CPU time between two moments, in user mode and in the kernel.

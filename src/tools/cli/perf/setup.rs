@@ -6,11 +6,13 @@ use crate::admin::client::offsets::END;
 use crate::cli::prelude::*;
 use crate::client::admin::topics::{self, new_topic};
 
+pub const DEFAULT_TOPIC: &str = "ketcd-perf";
+
 /// Options of every `ketcd perf` command.
 #[derive(Debug, Clone, clap::Args)]
 pub struct RunArgs {
     /// Name of the topic; it is created if it does not exist
-    #[arg(long, value_name = "TOPIC", default_value = "ketcd-perf")]
+    #[arg(long, value_name = "TOPIC", default_value = DEFAULT_TOPIC)]
     pub topic: String,
     /// Number of partitions, if the topic is created
     #[arg(short = 'p', long, value_name = "N", default_value_t = 1)]

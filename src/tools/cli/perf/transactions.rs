@@ -1,8 +1,9 @@
 //! `ketcd perf transactions`: producers that write transactions one after another. A transaction writes to every partition of the topic, then
 //! commits. Uses the protocol with a new epoch for each transaction (KIP-890), so Kafka 4 or ketcd is needed.
 
+use super::leftovers::Leftovers;
 use super::report::measure;
-use super::setup::{self, RunArgs};
+use super::setup::RunArgs;
 use crate::cli::prelude::*;
 use crate::perf::run::Run;
 use crate::perf::transactions::Producer;
@@ -32,7 +33,8 @@ pub struct TransactionsArgs {
 /// Runs the command.
 pub async fn run(args: TransactionsArgs) -> Outcome {
     let mut cluster = connect(&args.run.connect).await?;
-    let topic = setup::topic(&mut cluster, &args.run).await?;
+    let leftovers = Leftovers::prepare(&mut cluster, &args.run, false).await?;
+    let topic = leftovers.topic.clone();
     let value = vec![b'x'; args.record_size];
     let per_partition = args.records.div_ceil(topic.partitions.len().max(1));
     let mut producers = Vec::new();
@@ -48,5 +50,5 @@ pub async fn run(args: TransactionsArgs) -> Outcome {
         "record_size": args.record_size,
         "partitions": topic.partitions.len(),
     });
-    measure(&run, "transactions", settings, &mut cluster, &args.run, connections).await
+    measure(&run, "transactions", settings, &mut cluster, &args.run, connections, Some(&leftovers)).await
 }

@@ -13,11 +13,11 @@ pub use crate::admin::topic::list::{ListedTopic, list};
 Examples:
   ketcd topic list
   ketcd topic list --internal -o wide
-  ketcd topic list --size --rate --retention
+  ketcd topic list --records --size --rate --retention
   ketcd topic list -o json | jq -r '.[].name'")]
 pub struct ListArgs {
     /// List the deleted topics that can be undeleted instead
-    #[arg(long, conflicts_with_all = ["internal", "size", "rate", "retention"])]
+    #[arg(long, conflicts_with_all = ["internal", "size", "rate", "retention", "records"])]
     deleted: bool,
     #[command(flatten)]
     wanted: ListOptions,
@@ -36,6 +36,9 @@ pub struct ListOptions {
     /// Add how long records are kept
     #[arg(long)]
     pub retention: bool,
+    /// Add the number of records; it is too high for topics with compaction or transactions
+    #[arg(long)]
+    pub records: bool,
 }
 
 /// Runs the command.
@@ -44,10 +47,11 @@ pub async fn run(args: ListArgs) -> Outcome {
     if args.deleted {
         return undelete::list(&mut cluster, args.common.output).await;
     }
-    let ListOptions { internal, usage, retention } = args.wanted;
-    let topics = list(&mut cluster, ListQuery { internal, usage: usage.query(), retention }).await?;
+    let ListOptions { internal, usage, retention, records } = args.wanted;
+    let topics = list(&mut cluster, ListQuery { internal, usage: usage.query(), retention, records }).await?;
     let table = Table::new(&["NAME", "PARTITIONS", "REPLICAS", "HEALTH"]).wide(&["ID", "INTERNAL"]);
     let table = usage.columns(table).last(retention.then_some("RETENTION").as_slice());
+    let table = table.last(records.then_some("RECORDS").as_slice());
     let table = table.if_empty("no topics yet; create one: ketcd topic create NAME");
     args.common.output.list(&topics, table, |it| {
         let health = match (it.leaderless_partitions, it.under_replicated_partitions) {
@@ -62,6 +66,14 @@ pub async fn run(args: ListArgs) -> Outcome {
         let mut cells = usage.cells(cells, it.usage, args.common.output.format);
         if retention && let Some(cells) = cells.as_array_mut() {
             cells.push(json!(it.retention.as_ref().map(Retention::text)));
+        }
+        if let Some((cells, count)) = cells.as_array_mut().zip(it.count.as_ref()) {
+            let is_marked = count.records_are_incomplete && args.common.output.format != Format::Plain;
+            cells.push(if is_marked {
+                json!(format!("{} or more", count.records))
+            } else {
+                json!(count.records)
+            });
         }
         cells
     })?;

@@ -1,4 +1,4 @@
-//! `ketcd topic produce`: writes one record for each line of stdin or a file.
+//! `ketcd topic produce`: writes one record for each line of stdin or a file, or the whole input as one record.
 
 use std::io::{IsTerminal as _, Read};
 use std::path::Path;
@@ -26,7 +26,7 @@ Examples:
   ketcd topic produce orders -f orders.txt -k : -z zstd -H source=import      # lines of KEY:VALUE
   ketcd topic consume a --from start -e -o json | ketcd topic produce b -i json
 
-Each line is a record. Records with a key go to the same partition as with Java clients (murmur2).")]
+Each line is a record; `--whole -f order.json` sends a file as one record. Records with a key go to the same partition as with Java clients (murmur2).")]
 pub struct ProduceArgs {
     /// Name of the topic
     #[arg(value_name = "TOPIC")]
@@ -34,6 +34,9 @@ pub struct ProduceArgs {
     /// Read lines from a file instead of stdin
     #[arg(short = 'f', long, value_name = "FILE")]
     file: Option<String>,
+    /// Write the whole file or stdin as one record, with its line breaks
+    #[arg(long, conflicts_with_all = ["key_separator", "escaped_separator"])]
+    whole: bool,
     /// json: lines as `ketcd topic consume -o json` prints them, with key, value, headers and timestamp
     #[arg(short = 'i', long, value_name = "plain|json", value_enum, hide_possible_values = true, conflicts_with_all = ["key_separator", "key", "null"])]
     input: Option<RecordFormat>,
@@ -189,7 +192,8 @@ impl ProduceArgs {
             Some(path) => Box::new(read::open(path).map_err(|error| Error::cannot_read(path, &error))?),
             None => {
                 if std::io::stdin().is_terminal() {
-                    message!("one record a line; Ctrl-D ends");
+                    let unit = if self.whole { "all lines are one record" } else { "one record a line" };
+                    message!("{unit}; Ctrl-D ends");
                 }
                 Box::new(std::io::stdin())
             }
@@ -206,6 +210,9 @@ impl ProduceArgs {
                 .or(self.key_separator.clone().map(Vec::from)),
             key: self.key.clone().map(String::into_bytes),
             null: self.null,
+            is_whole: self.whole,
+            is_typed: self.file.is_none() && std::io::stdin().is_terminal(),
+            warn: Some(|text| message!("warning: {text}")),
         }
     }
 }

@@ -1,12 +1,12 @@
 //! `ketcd topic trim`: DeleteRecords.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 
-use delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use delete_records_request::DeleteRecordsPartition;
 use delete_records_response::DeleteRecordsPartitionResult;
 
 use crate::admin::client::start::{Position, Start};
+use crate::admin::topic::trim::{self, Requests, Trimmed};
 use crate::admin::topic::usage::UsageQuery;
 use crate::cli::prelude::*;
 use crate::cli::terminal::input::can_confirm;
@@ -41,16 +41,6 @@ pub struct TrimArgs {
     common: CommonArgs,
 }
 
-/// One partition, as `-o json` prints it.
-#[derive(Debug, Serialize)]
-struct Trimmed {
-    partition: i32,
-    start_offset: i64,
-}
-
-/// What is requested of each partition.
-type Requests = BTreeMap<i32, DeleteRecordsPartition>;
-
 fn offsets(text: &str) -> Result<Range<i64>, &'static str> {
     let range = text
         .split_once('-')
@@ -76,7 +66,14 @@ pub async fn run(args: TrimArgs) -> Outcome {
     }
     confirm(args.yes, &what)?;
 
-    let trimmed = send(&mut cluster, &topic, &requests, &args).await?;
+    let mut trimmed = Vec::new();
+    for result in trim::send(&mut cluster, &topic, &requests).await? {
+        if args.unreadable.is_some() {
+            check_given_up(&cluster, &args.topic, &result)?;
+        }
+        trimmed.push(Trimmed::of(&cluster, &topic, &result)?);
+    }
+
     if args.unreadable.is_some() {
         message!("The unreadable records are given up.");
     }
@@ -188,37 +185,4 @@ pub(in crate::cli) fn check_given_up(
         result.error_code,
         &reason.map(|text| String::from_utf8_lossy(text).into_owned().into()),
     )
-}
-
-async fn send(
-    cluster: &mut Cluster,
-    topic: &MetadataResponseTopic,
-    requests: &Requests,
-    args: &TrimArgs,
-) -> Outcome<Vec<Trimmed>> {
-    let timeout_ms = cluster.timeout_ms();
-    let request = |indexes: Vec<i32>| {
-        let partitions = indexes
-            .into_iter()
-            .filter_map(|index| Some(requests.get(&index)?.clone().with_partition_index(index)));
-        let topic = DeleteRecordsTopic::default()
-            .with_name(topic_name(&args.topic))
-            .with_partitions(partitions.collect());
-        DeleteRecordsRequest::default().with_timeout_ms(timeout_ms).with_topics(vec![topic])
-    };
-
-    let mut trimmed = Vec::new();
-    for response in cluster.call_leaders(topic, request).await? {
-        for result in response.topics.iter().flat_map(|topic| &topic.partitions) {
-            if args.unreadable.is_some() {
-                check_given_up(cluster, &args.topic, result)?;
-            }
-
-            let what = format!("{}-{} was not trimmed", args.topic, result.partition_index);
-            cluster.check(what, result.error_code, &None)?;
-            trimmed.push(Trimmed { partition: result.partition_index, start_offset: result.low_watermark });
-        }
-    }
-    trimmed.sort_by_key(|partition| partition.partition);
-    Ok(trimmed)
 }

@@ -33,7 +33,7 @@ impl Log {
         self.submit_as(Work::Rewrite, move |log, state| log.retain(state, now))
     }
 
-    /// Deletes the records before `before`: the log start offset moves immediately, and the next retention check deletes whole segments.
+    /// Deletes the records before `before`: the log start offset moves immediately, and housekeeping then deletes whole segments.
     /// Returns the new log start offset once it is on the disk. On a full disk it is stored later, as with Kafka.
     ///
     /// Errors: [`ReadError::OffsetOutOfRange`] if `before` is above the high watermark.
@@ -121,7 +121,7 @@ impl Log {
         remaining < deleted && !self.has_deleted_segments()
     }
 
-    /// Deletes the segments before the log start offset without waiting for the next retention check, for a disk that is full.
+    /// Deletes the segments before the log start offset without waiting for the next retention check.
     pub(in crate::log) fn free_space(self: &Arc<Self>) {
         let start = self.log_start_offset().get();
         let is_deleted = |segment: &Arc<Segment>| segment.size_bytes() > 0 && segment.end_offset() <= start;

@@ -46,7 +46,8 @@ pub async fn advertise(listeners: &str) -> Outcome {
         let local = local_address(name).ok_or_else(unknown)?;
 
         let file = Path::new(ADVERTISED).join(name);
-        small_file::replace_unsynced(&file, address.as_bytes())
+        small_file::create_directory_of(&file)
+            .and_then(|()| small_file::replace_unsynced(&file, address.as_bytes()))
             .map_err(|error| Error::cannot_write(&file, &error))?;
         retry(Some(API_TIMEOUT), async || check_advertised(&local, address).await).await?;
     }

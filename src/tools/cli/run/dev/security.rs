@@ -9,7 +9,7 @@ use crate::config::Entry;
 use crate::security::kept_password;
 use crate::security::sasl::listener::SecurityProtocol;
 use crate::sys;
-use crate::sys::files::small_file::replace_secret;
+use crate::sys::files::small_file::{create_directory_of, replace_secret};
 
 const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 /// The user that is created.
@@ -56,6 +56,7 @@ impl DevSecurity {
     /// Creates missing files, and returns the configuration keys of the broker.
     pub fn prepare(&self) -> Outcome<Vec<Entry>> {
         let failed = |error: String| Error::failure(format!("{}: {error}", self.folder.display()));
+        create_directory_of(&self.librdkafka()).map_err(|error| failed(error.to_string()))?;
         if self.protocol.has_tls() && !sys::files::read::exists(&self.file("broker.pem")) {
             self.create_certificates().map_err(failed)?;
         }

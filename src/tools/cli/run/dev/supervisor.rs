@@ -2,6 +2,7 @@
 
 use std::io;
 use std::process::Command;
+use std::time::Duration;
 
 use ketcd_base::info;
 use tokio::signal::unix::SignalKind;
@@ -13,12 +14,21 @@ use crate::cli::prelude::*;
 use crate::cli::signals::listen_for;
 use crate::config::initial_topics::InitialTopic;
 use crate::sys::child::{Child, Ended};
+use crate::sys::group_signals::GroupSignals;
 use crate::sys::host;
-use crate::sys::signals::{Signal, Signals};
+use crate::sys::signals::{Received, Signal, Signals};
 
 /// The exit codes of shells.
 const NOT_EXECUTABLE: Ended = Ended::Code(126);
 const NOT_FOUND: Ended = Ended::Code(127);
+
+/// The signals that stop the brokers if there is no command.
+const STOPPING: [Signal; 3] = [Signal::TERM, Signal::INT, Signal::HUP];
+/// The signals that are passed on to a command.
+const PASSED_ON: [Signal; 6] =
+    [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT, Signal::USR1, Signal::USR2];
+/// `timeout` signals this process first, and then its process group. Equal signals within this time count as one.
+const SAME_SIGNAL_WITHIN: Duration = Duration::from_millis(200);
 
 pub struct Supervisor {
     topics: Vec<InitialTopic>,
@@ -42,10 +52,7 @@ impl Supervisor {
             host::keep_limits_for(&mut command);
             command
         });
-        let mut signals = vec![Signal::TERM, Signal::INT, Signal::HUP];
-        if command.is_some() {
-            signals.extend([Signal::QUIT, Signal::USR1, Signal::USR2]);
-        }
+        let signals: &[Signal] = if command.is_some() { &PASSED_ON } else { &STOPPING };
 
         let (sender, end_of_input) = mpsc::channel(1);
         if args.exit_with_stdin {
@@ -56,7 +63,7 @@ impl Supervisor {
             })?;
         }
 
-        let signals = Signals::listen(&signals)?;
+        let signals = Signals::listen(signals)?;
         Ok(Self { topics, prints_json: args.output.is_some(), signals, end_of_input, command, ended: None })
     }
 
@@ -71,11 +78,17 @@ impl Supervisor {
     /// Gives the brokers to their user, and returns when they are to stop.
     pub async fn serve(&mut self, ready: &Ready, screen: &str) -> Outcome {
         let topics = std::mem::take(&mut self.topics);
-        tokio::select! {
+        let has_command = self.command.is_some();
+        let prepared = async {
+            ready.create_topics(&topics).await?;
+            // Without a shell, as in a small image, only signals from the keyboard are known to reach the command.
+            Outcome::Ok(if has_command { GroupSignals::listen(&PASSED_ON).await.ok() } else { None })
+        };
+        let group = tokio::select! {
             biased;
-            created = ready.create_topics(&topics) => created?,
             _ = self.until_stop() => return Ok(()),
-        }
+            prepared = prepared => prepared?,
+        };
 
         if self.prints_json {
             // Elsewhere a closed output is a success.
@@ -87,7 +100,7 @@ impl Supervisor {
 
         if let Some(mut command) = self.command.take() {
             ready.set_variables(&mut command);
-            self.ended = Some(self.run_command(command).await?);
+            self.ended = Some(self.run_command(command, group).await?);
         } else {
             let reason = self.until_stop().await;
             info!("{reason}: stopping");
@@ -96,7 +109,7 @@ impl Supervisor {
     }
 
     /// Signals are for the command, which may still need the brokers to clean up.
-    async fn run_command(&mut self, command: Command) -> Outcome<Ended> {
+    async fn run_command(&mut self, command: Command, mut group: Option<GroupSignals>) -> Outcome<Ended> {
         let mut child_ended = listen_for(SignalKind::child())?;
         let program = command.get_program().to_owned();
         let mut child = match Child::spawn_in_foreground(command) {
@@ -113,11 +126,23 @@ impl Supervisor {
             }
             tokio::select! {
                 _ = child_ended.recv() => {}
-                // Test runners take a second Ctrl-C as the wish to skip their cleanup.
-                received = self.signals.recv() => if !received.is_from_keyboard {
-                    child.signal(received.signal);
-                },
+                received = self.signals.recv() => self.pass_on(received, &mut child, group.as_mut()).await,
             }
+        }
+    }
+
+    /// Sends a signal to the command, unless the command has got it too. Test runners take a second signal as the wish to skip their cleanup.
+    async fn pass_on(&mut self, received: Received, child: &mut Child, group: Option<&mut GroupSignals>) {
+        tokio::time::sleep(SAME_SIGNAL_WITHIN).await;
+        let was_for_group = match group {
+            Some(group) => group.has_got(received.signal).await,
+            None => false,
+        };
+        self.signals.discard(received.signal);
+
+        let has_reached_child = received.is_from_keyboard || (was_for_group && child.shares_process_group());
+        if !has_reached_child {
+            child.signal(received.signal);
         }
     }
 

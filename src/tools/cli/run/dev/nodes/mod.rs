@@ -130,7 +130,8 @@ fn data_directory(given: Option<&Path>) -> Outcome<PathBuf> {
 /// Also loads the first file, so that its errors are printed once, before any process starts.
 fn write_files(plan: &Plan, args: &DevArgs) -> Outcome<Config> {
     for node in &plan.nodes {
-        small_file::replace_unsynced(&node.file, node.properties.as_bytes())
+        small_file::create_directory_of(&node.file)
+            .and_then(|()| small_file::replace_unsynced(&node.file, node.properties.as_bytes()))
             .map_err(|error| Error::failure(format!("{}: {error}", node.file.display())))?;
     }
 
