@@ -5,7 +5,7 @@
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help run build dist static portable macos image image-sources deny apt-locks release release-program release-images release-chart release-checksums test smoke smoke-peers test-all release-check packages actionlint lint unit properties fuzz fuzz-smoke metadata broker process tiered browser clients groups-long sim sim-transactions sim-tiering sim-bugs cluster chaos links operators bank torture steps hostile scale real-size instructions applications kubernetes arm upgrades record-release seeded peers measurements bench bench-failover bench-peers bench-topics bench-tiered bench-instructions clean build-needs etcd
+.PHONY: help run build dist static portable macos image image-sources deny apt-locks release release-program release-images release-chart release-checksums test smoke smoke-peers test-all release-check packages actionlint lint unit properties fuzz fuzz-smoke metadata broker process tiered browser pictures clients groups-long sim sim-transactions sim-tiering sim-bugs cluster chaos links operators bank torture steps hostile scale real-size instructions applications kubernetes arm upgrades record-release seeded peers measurements bench bench-failover bench-peers bench-topics bench-tiered bench-instructions clean build-needs etcd
 
 CARGO ?= cargo
 SETUP := tests/setup
@@ -175,10 +175,15 @@ scale: $(if $(BROKER),build-needs,build) etcd
 	KETCD_CHURN_MINUTES=$(or $(MINUTES),60) KETCD_SCALE=$(or $(TIMES),5) KETCD_BENCH_BROKER=$(abspath $(or $(BROKER),target/release/ketcd)) \
 	$(CARGO) test --locked --test system -- --nocapture --test-threads=1 --skip cluster:: scale::$(ONLY)
 
-# Test the page in Chromium with 10,000 topics, and measure its cost; KETCD_BLESS=1 writes the README's picture.
+# Test the web UI in Chromium with 10,000 topics, and measure its cost.
 browser: build-needs
 	@$(SETUP)/browser.sh
 	KETCD_TEST_LONG=1 $(CARGO) test --locked --release -p ketcd --test system -- --nocapture browser::
+
+# Take the manual's pictures of the web UI again, and write them to docs/.
+pictures: build-needs
+	@$(SETUP)/browser.sh
+	KETCD_BLESS=1 $(CARGO) test --locked --test system -- browser::pictures
 
 # Test groups of real clients with ten times as many kills and rebalances.
 groups-long: build-needs peers

@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { get } from "node:http";
 import { test } from "node:test";
 
-import { WITH_ACLS, column, dev, eventually, isReadable, logIn, open, sees } from "./harness.js";
+import { WITH_ACLS, column, dev, eventually, isReadable, logIn, open, openTab, sees } from "./harness.js";
 
 test("records need a login, and the user's access rules apply", async () => {
   const broker = await dev("--sasl", "--topic", "orders,salaries");
@@ -59,6 +59,7 @@ test("a user needs no token, and sees what the ACLs allow", async () => {
   await eventually(async () => assert.deepEqual(await column(page, "Topics"), ["orders"]));
   assert.doesNotMatch(await page.locator("body").innerText(), /ACLs do not allow|Overview/);
   await page.getByRole("link", { name: "orders" }).click();
+  await openTab(page, "Consumer groups");
   await eventually(async () => assert.deepEqual(await column(page, "Consumer groups"), ["shop"]));
   await page.getByRole("link", { name: "shop" }).click();
   await eventually(async () => assert.deepEqual(await column(page, "Partitions"), ["orders-0"]));
@@ -105,6 +106,8 @@ test("without passwords the view of records says that it is not to be had", asyn
   const page = await open(`${broker.url}/#/topics/orders/records`, { ignoreHTTPSErrors: true });
   await sees(page, "authenticate with certificates or OAuth");
   assert.equal(await page.evaluate(async () => (await fetch("api/records?topic=orders")).status), 403);
+  await page.goto(`${broker.url}/#/topics/orders`);
+  await sees(page, /Partition.*Leader.*In sync/s);
   await page.getByRole("link", { name: "Overview" }).click();
   await sees(page, "✓ healthy");
 });

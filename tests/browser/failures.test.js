@@ -3,7 +3,7 @@ import { test } from "node:test";
 
 import { Kafka, logLevel } from "kafkajs";
 
-import { TIMEOUT_MS, column, dev, eventually, isReadable, open, sees } from "./harness.js";
+import { TIMEOUT_MS, column, dev, eventually, isReadable, open, openTab, sees } from "./harness.js";
 
 // A paused broker stays registered, and keeps its partitions, until its session ends.
 const cluster = await dev("--nodes", "3", "--topic", "orders:3,ledger:1", "--set", "etcd.session.ttl=300s");
@@ -41,7 +41,7 @@ test("transactions are marked in records, and named where they hold a group back
     ["committed", "aborted", "aborted", "aborted", "open"],
   );
   const page = await open(`${cluster.url}/#/topics/ledger/records?live=on`);
-  await sees(page, /! in an open transaction\s+value\s+pending.*! aborted\s+value\s+dropped.*Z\s+value\s+kept/s);
+  await sees(page, /! in an open transaction pending.*! aborted dropped.*null\s+kept/s);
 
   await cluster.run("group seek audit --topic ledger --to-offset 7 --yes");
   const held = /transaction "payments" is open for [^:]+: read_committed stops at the last stable offset, 7/;
@@ -52,7 +52,7 @@ test("transactions are marked in records, and named where they hold a group back
   await sees(group, held);
   await pending.commit();
   await eventually(async () => assert.equal(await committed(), "kept\npending\n"));
-  await sees(page, /Z\s+value\s+pending/);
+  await sees(page, /null\s+pending/);
   await Promise.all([page.close(), group.close()]);
 });
 
@@ -69,14 +69,15 @@ test("the reads of the page are not the traffic of clients", async () => {
 });
 
 test("a paused broker leaves gaps with their cause in views and commands", async (t) => {
-  const page = await open(`${cluster.url}/#/topics/single`);
+  const page = await open(`${cluster.url}/#/topics/single/groups`);
   await sees(page, "reads-single");
+  await openTab(page, "Partitions");
   process.kill(cluster.pidOf(3), "SIGSTOP");
   t.after(() => process.kill(cluster.pidOf(3), "SIGCONT"));
   await sees(page, /incomplete: broker 3: .*or more/s);
   await eventually(async () => assert.deepEqual((await column(page, "Partitions", 6)).sort(), ["! unknown", "1", "1"]));
   await isReadable(page);
-  await page.getByRole("link", { name: "Records", exact: true }).click();
+  await openTab(page, "Records");
   await page.getByLabel("Live").check();
   await sees(page, /2 records.*Live.*the records of partition \d are missing: broker 3: /s);
   const commands = { "topic describe single": /PARTITION/, "topic list --size": /orders .* or more/, "group lag": /reads-|^$/ };
@@ -88,7 +89,7 @@ test("a paused broker leaves gaps with their cause in views and commands", async
   }
   process.kill(cluster.pidOf(3), "SIGCONT");
   await sees(page, /3 records/);
-  const times = (await page.locator("article h2").allInnerTexts()).map((title) => title.split(" · ")[2]);
+  const times = await column(page, "Records");
   assert.deepEqual(times, times.toSorted().toReversed(), "the old record of the partition that is back is not the newest");
   await page.close();
 });
@@ -102,9 +103,11 @@ test("with two of three brokers dead, every view shows what is known", async () 
   assert.match((await cluster.attempt("topic list")).out, /orders .* 3 refusing writes/);
   assert.match((await cluster.attempt("topic describe orders")).out, /3 refusing writes with acks=all/);
   await page.goto(`${cluster.url}/#/topics/single/records`);
-  await sees(page, /1 record\b.*has no leader.*value\s+single \d/s);
-  await page.goto(`${cluster.url}/#/topics/orders`);
-  await sees(page, /acks=all are refused in 3 partitions.*Partitions.*not 2, 3.*retention.ms/s);
+  await sees(page, /1 record\b.*has no leader.*single \d/s);
+  await page.goto(`${cluster.url}/#/topics/orders/partitions`);
+  await sees(page, /acks=all are refused in 3 partitions.*Partition.*not #2 #3/s);
+  await openTab(page, "Settings");
+  await sees(page, "retention.ms");
   await page.goto(`${cluster.url}/#/groups`);
   await sees(page, "reads-");
 });

@@ -45,13 +45,16 @@ after(async () => {
 export async function serve(...words) {
   const child = spawn(KETCD, words, { stdio: ["ignore", "pipe", "pipe"] });
   processes.push(child);
-  const log = text(child.stderr);
+  const log = { text: "" };
+  child.stderr.setEncoding("utf8").on("data", (more) => (log.text += more));
+  const closed = once(child, "close");
   let screen = "";
   for await (const line of createInterface(child.stdout)) {
     screen += `${line}\n`;
-    if (line.startsWith("ready")) return { screen, pid: child.pid ?? 0 };
+    if (line.startsWith("ready")) return { screen, pid: child.pid ?? 0, log };
   }
-  throw new Error(await log);
+  await closed;
+  throw new Error(log.text);
 }
 
 /** Starts `ketcd dev`. @param {string[]} options @returns {Promise<Dev>} */
@@ -61,13 +64,14 @@ export async function dev(...options) {
   const more = options.includes("--nodes")
     ? ["--port", String(process.env.CLUSTER_PORT)]
     : ["--port", "0", "--set", "etcd.session.ttl=300s"];
-  const { screen, pid } = await serve("dev", "--data", data, ...more, ...options);
-  return new Dev(screen, pid, data);
+  const { screen, pid, log } = await serve("dev", "--data", data, ...more, ...options);
+  return new Dev(screen, pid, data, log);
 }
 
-class Dev {
-  /** @param {string} screen @param {number} pid @param {string} data */
-  constructor(screen, pid, data) {
+export class Dev {
+  /** @param {string} screen @param {number} pid @param {string} data @param {{ text: string }} log What it has logged so far. */
+  constructor(screen, pid, data, log) {
+    this.log = log;
     this.screen = screen;
     this.pid = pid;
     this.data = data;
@@ -159,6 +163,11 @@ export function sees(page, wanted) {
 /** The texts of one column of a table. @param {Page} page @param {string} name */
 export function column(page, name, index = 1) {
   return page.locator(`table[aria-label="${name}"] td:nth-child(${index})`).allInnerTexts();
+}
+
+/** Opens a tab of a topic's page. @param {Page} page @param {string} name */
+export function openTab(page, name) {
+  return page.getByRole("navigation", { name: "Parts of the topic" }).getByRole("link", { name }).click();
 }
 
 /**

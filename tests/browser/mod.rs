@@ -1,7 +1,7 @@
 //! The page of the admin port, in Debian's Chromium. The tests are the scripts `*.test.js`, which start their own brokers.
 //!
-//! With `KETCD_TEST_LONG` (`make browser`) there are 10,000 topics, and the cost of an open page is measured. `KETCD_BLESS` writes the
-//! README's picture.
+//! With `KETCD_TEST_LONG` (`make browser`) there are 10,000 topics, and the cost of an open page is measured. With `KETCD_BLESS`
+//! (`make pictures`), the pictures of the manual are taken again.
 
 use std::path::Path;
 
@@ -22,6 +22,16 @@ fn views_and_commands_show_what_is_known_while_brokers_fail() {
 #[test]
 fn actions_work_within_the_rights_of_a_user() {
     run(&["node", "--test-reporter=spec", "actions.test.js"]);
+}
+
+#[test]
+fn destructive_actions_need_their_setting_the_name_and_a_permission() {
+    run(&["node", "--test-reporter=spec", "destructive.test.js"]);
+}
+
+#[test]
+fn pictures_of_the_manual_can_be_taken() {
+    run(&["node", "--test-reporter=spec", "pictures.test.js"]);
 }
 
 #[test]

@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { createServer } from "node:http";
 import { test } from "node:test";
 
-import { MARKUP, dev, eventually, isReadable, open, sees } from "./harness.js";
+import { MARKUP, column, dev, eventually, isReadable, open, openTab, sees } from "./harness.js";
 
 const broker = await dev("--topic", "numbers:2,odd:1,large:1");
 const START_MS = Date.now() - 3_600_000;
@@ -16,7 +16,7 @@ await broker.produce(
 function shows(page, numbers) {
   return eventually(async () =>
     assert.deepEqual(
-      await page.locator("dd").allInnerTexts(),
+      await column(page, "Records", 5),
       numbers.map((n) => `number ${n}`),
     ),
   );
@@ -29,7 +29,6 @@ function series(first, length, step) {
 
 test("records are read from the end, an offset or a time, and by a word", async () => {
   const page = await open(`${broker.url}/#/topics/numbers`);
-  await page.getByRole("link", { name: "Records", exact: true }).click();
   await shows(page, series(249, 100, -1));
   for (const [link, numbers] of /** @type {const} */ ([
     ["Older", series(149, 100, -1)],
@@ -103,7 +102,7 @@ test("a live view begins again when its topic is created again", async () => {
   await page.close();
 });
 
-test("keys, headers and values stay text, also as JSON and in hex", async () => {
+test("keys, headers and values stay text, and only binary ones are shown in hex", async () => {
   await broker.produce("odd", [
     { key: MARKUP, value: MARKUP, headers: [{ key: MARKUP, value: MARKUP }] },
     { value: '{"id":12345678901234567890,"2":[],"1":["a, {b\\""]}' },
@@ -112,22 +111,49 @@ test("keys, headers and values stay text, also as JSON and in hex", async () => 
     { value: "a\u202eb\u0000" },
   ]);
   const page = await open(`${broker.url}/#/topics/odd/records?from=start`);
-  const parts = () => page.locator("dd").allInnerTexts();
-  await sees(page, "5 records.");
-  await sees(page, /value\s+3c 69 6d 67.*ff 00.*61 e2 80 ae 62 00/s);
-  await page.getByLabel("Show as").selectOption("text");
-  const texts = [MARKUP, `${MARKUP}: ${MARKUP}`, MARKUP, "empty", "null", "\ufffd\\u0000", "a\\u202eb\\u0000"];
-  await eventually(async () => assert.deepEqual((await parts()).toSpliced(3, 1), texts));
-  await page.getByLabel("Show as").selectOption("json");
+  const values = () => column(page, "Records", 5);
+  const json = '{"id":12345678901234567890,"2":[],"1":["a, {b\\""]}';
+  await eventually(async () => assert.deepEqual(await values(), [MARKUP, json, "null", "ff 00", "61 e2 80 ae 62 00"]));
+  assert.deepEqual(await column(page, "Records", 4), [MARKUP, "null", "empty", "null", "null"]);
+
+  for (const offset of [0, 1]) await page.getByRole("button", { name: `offset ${offset}` }).press("Enter");
+  await sees(page, `${MARKUP}: ${MARKUP}`);
   await sees(page, '{\n  "id": 12345678901234567890,\n  "2": [],\n  "1": [\n    "a, {b\\""\n  ]\n}');
   await isReadable(page);
+
+  await page.getByLabel("Show as").selectOption("text");
+  await eventually(async () => assert.deepEqual((await values()).slice(3), ["\ufffd\\u0000", "a\\u202eb\\u0000"]));
   await page.getByLabel("Show as").selectOption("hex");
-  await sees(page, /key\s+3c 69 6d 67/);
+  await sees(page, /Key\s+3c 69 6d 67/);
   const printed = (await broker.run("topic consume odd --from start -e -o json")).trim().split("\n");
   assert.deepEqual(
     (await (await broker.fetch("records?topic=odd&from=start")).json()).records,
     printed.map((line) => JSON.parse(line)),
   );
+});
+
+test("twenty records fit on a screen, and an expanded one stays open and is copied whole", async () => {
+  const value = JSON.stringify({ text: "x".repeat(20_000) });
+  await broker.run("topic create copied -p 1");
+  await broker.produce("copied", [...series(0, 30, 1).map(() => ({ value })), { key: "k", value, headers: [{ key: "h", value: "1" }] }]);
+  const page = await open(`${broker.url}/#/topics/copied?live=on`, {
+    viewport: { width: 1600, height: 1000 },
+    permissions: ["clipboard-read", "clipboard-write"],
+  });
+  const twentieth = await page.locator("tr[data-record]").nth(19).boundingBox();
+  assert.ok(twentieth && twentieth.y + twentieth.height <= 1000, JSON.stringify(twentieth));
+
+  await page.getByRole("cell", { name: "k", exact: true }).click();
+  await broker.produce("copied", [{ value: "newer" }]);
+  await sees(page, /newer.*Headers\s+h: 1/s);
+  const copied = async (/** @type {string} */ part) => {
+    const button = page.getByTitle(`Copy the ${part} of partition 0, offset 30`);
+    await button.click();
+    return page.evaluate(() => navigator.clipboard.readText());
+  };
+  await eventually(async () => assert.equal(await copied("value"), value));
+  await eventually(async () => assert.equal(await copied("headers"), "h=1"));
+  await page.close();
 });
 
 test("records are decoded with the schemas of a registry, and found by a field", async (t) => {
@@ -148,7 +174,9 @@ test("records are decoded with the schemas of a registry, and found by a field",
   const record = (/** @type {string} */ hex) => ({ value: { base64: Buffer.from(hex, "hex").toString("base64") } });
   await decoding.produce("customers", values.map(record));
   const page = await open(`${decoding.url}/#/topics/customers/records?from=start`);
-  await sees(page, /\{"name":"ann","id":9223372036854775807\} · schema 1.*00 00 00 00 09 ff\s+! not decoded: .*42 · int64$/s);
+  await sees(page, /\{"name":"ann","id":9223372036854775807\} · schema 1.*! not decoded: see the details 00 00 00 00 09 ff.*42 · int64$/s);
+  await page.getByRole("button", { name: "offset 2" }).click();
+  await sees(page, "! not decoded: cannot fetch schema 9");
   await isReadable(page);
   await page.getByRole("searchbox").fill("id");
   await page.getByLabel("Field or header").fill("name");
@@ -162,6 +190,7 @@ test("large records come a few at a time, and are cut", async () => {
     series(0, 5, 1).map(() => ({ value: "x".repeat(900_000) })),
   );
   const page = await open(`${broker.url}/#/topics/large/records?from=start`);
+  await page.getByRole("button", { name: "offset 0" }).click();
   await sees(page, /2 records.\s+Newer.*883,616 more characters/s);
   await broker.run("topic alter large -c max.message.bytes=5000000");
   await broker.produce("large", [{ value: "x".repeat(3_000_000) }, { value: "after it" }]);
@@ -192,9 +221,9 @@ test("a tiered topic shows both tiers, and the records that are only in the stor
   const tiered = await dev("--tiered");
   await tiered.run("topic create events -p 1 -c remote.storage.enable=true -c local.retention.ms=1");
   await tiered.produce("events", [{ value: "evicted" }]);
-  const page = await open(`${tiered.url}/#/topics/events`);
+  const page = await open(`${tiered.url}/#/topics/events/partitions`);
   await sees(page, /Local start\s+Local size\s+Remote size.*\s1\s+0 B\s+75 B/s);
-  await page.getByRole("link", { name: "Records", exact: true }).click();
+  await openTab(page, "Records");
   await sees(page, "evicted");
   await page.close();
 });

@@ -85,10 +85,10 @@ test("integer keys are shown, written and found as numbers", async () => {
     keys.map((key) => ({ key: bytes(key), value: "v" })),
   );
   const page = await openForm("counts");
-  await sees(page, /key\s+-1 · int64.*key\s+20000000 · int64.*key\s+1700000000000 · int64.*key\s+42 · int64/s);
+  await sees(page, /-1 · int64\s+v.*20000000 · int64\s+v.*1700000000000 · int64\s+v.*42 · int64\s+v/s);
   await page.getByRole("textbox", { name: "Key" }).fill("42");
   await produce(page, "again");
-  await sees(page, /key\s+42 · int64\s+value\s+again/);
+  await sees(page, /42 · int64\s+again/);
   await page.goto(`${broker.url}/#/topics/counts/records?word=42&in=key`);
   await sees(page, "2 records among 5");
 });

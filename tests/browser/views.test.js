@@ -1,11 +1,10 @@
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { test } from "node:test";
-import { setTimeout as sleep } from "node:timers/promises";
 
 import { Kafka, logLevel } from "kafkajs";
 
-import { MARKUP, TIMEOUT_MS, column, dev, eventually, isReadable, open, sees, serve } from "./harness.js";
+import { MARKUP, TIMEOUT_MS, column, dev, eventually, isReadable, open, openTab, sees, serve } from "./harness.js";
 
 const cluster = await dev("--nodes", "3", "--topic", "orders:3,state:1:3:compact", "--set", "broker.rack=west");
 const kafka = new Kafka({
@@ -51,7 +50,7 @@ test("routes answer what the commands print", async () => {
     "topic?topic=orders": "topic describe orders --size",
     "settings?topic=orders": "config describe --topic orders --all",
     "why?topic=orders&partition=1": "why orders-1",
-    topics: "topic list --internal --size --retention",
+    topics: "topic list --internal --size --retention --records",
     "broker?id=2": "config describe --broker 2 --all",
     users: "user list",
     groups: "group list",
@@ -72,14 +71,19 @@ test("a topic and the last change of a partition are reached by keyboard", async
   await cluster.run("topic alter orders -c retention.ms=90m");
   const page = await open(cluster.url);
   for (const key of ["Tab", "Tab", "Enter"]) await page.keyboard.press(key);
-  await sees(page, /orders\s+✓ ok\s+3\s+3\s+[\d.]+ KiB\s+0\s+1 h 30 min.*state.*compact/s);
+  await sees(page, /orders\s+✓ ok\s+3\s+3\s+60\s+[\d.]+ KiB\s+0\s+1 h 30 min.*state.*compact/s);
   await isReadable(page);
   await page.keyboard.press("Tab");
   await page.keyboard.type("ORD");
   await eventually(async () => assert.deepEqual(await column(page, "Topics"), ["orders"]));
   await page.getByRole("link", { name: "orders" }).press("Enter");
+  await sees(page, /Records\s+60\b.*60 records, the newest first/s);
+  await openTab(page, "Settings");
   await sees(page, /retention.ms\s+5400000\s+this topic.*segment.bytes\s+\d+\s+default/s);
-  assert.deepEqual(await column(page, "Partitions", 6), ["20", "20", "20"]);
+  await isReadable(page);
+  await openTab(page, "Partitions");
+  await eventually(async () => assert.deepEqual(await column(page, "Partitions", 6), ["20", "20", "20"]));
+  for (const replicas of await column(page, "Partitions", 3)) assert.match(replicas, /^#\d #\d #\d$/);
   await isReadable(page);
   await page.getByRole("link", { name: "why partition 2" }).press("Enter");
   await sees(page, /Partition orders-2.*Last change.*\(preferred\)/s);
@@ -106,11 +110,6 @@ test("the overview shows traffic and a broker that is killed, and comes back aft
     serve("broker", "--config", join(cluster.data, `node-${id}.properties`), "--ready-line", "ready");
   const page = await open(cluster.url);
   await sees(page, /✓ healthy.*west.*of logs.*free\s+\d+\.\d+\.\d+/s);
-  const picture = process.env.KETCD_BLESS && join(process.env.REPOSITORY ?? "", "docs/web-ui.png");
-  for (let second = 0; picture && second < 90; second++, await sleep(500)) {
-    await cluster.produce("orders", orders(Math.round(900 + 500 * Math.sin(second / 9))));
-    await cluster.run("topic consume orders --from -200 -e");
-  }
   await eventually(async () => {
     await cluster.produce("orders", orders(30));
     await cluster.run("topic consume orders --from -10 -e");
@@ -119,18 +118,6 @@ test("the overview shows traffic and a broker that is killed, and comes back aft
   process.kill(cluster.pidOf(3), "SIGKILL");
   await sees(page, /not healthy.*broker 3 is offline.*ketcd cluster drain 3 --replicas --wait.*under-replicated/s);
   await isReadable(page);
-  if (picture) {
-    await page.setViewportSize({ width: 1260, height: 690 });
-    await eventually(async () =>
-      assert.ok(
-        await page
-          .locator("canvas")
-          .first()
-          .evaluate((canvas) => canvas.clientWidth < 620),
-      ),
-    );
-    await page.screenshot({ path: picture });
-  }
   await start(3);
   await sees(page, "✓ healthy");
   process.kill(cluster.pidOf(1), "SIGKILL");

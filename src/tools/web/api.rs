@@ -113,7 +113,7 @@ async fn one_broker(visitor: Visitor, Query(Broker { id }): Query<Broker>) -> Ap
 }
 
 async fn topics(visitor: Visitor, Query(rate): Query<Rate>) -> ApiResult {
-    let wanted = ListQuery { internal: true, usage: rate.usage(), retention: true };
+    let wanted = ListQuery { internal: true, usage: rate.usage(), retention: true, records: true };
     respond(visitor, async move |cluster| topic::list::list(cluster, wanted).await).await
 }
 

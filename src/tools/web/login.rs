@@ -37,6 +37,8 @@ struct Access {
     offers_login: bool,
     /// Whether the visitor may change something.
     actions: bool,
+    /// Whether the visitor may also delete something, and change settings.
+    destructive_actions: bool,
     /// Whether the visitor may see the brokers and the health.
     overview: bool,
 }
@@ -49,6 +51,7 @@ async fn describe(visitor: Visitor) -> Json<Access> {
     let overview = visitor.may_see_brokers().is_ok();
     Json(Access {
         records: visitor.record_access(),
+        destructive_actions: visitor.may_destroy().is_ok(),
         logged_in_as: visitor.user,
         offers_login,
         actions,

@@ -5,6 +5,7 @@
 mod actions;
 mod api;
 mod clusters;
+mod destructive;
 mod login;
 mod records;
 mod sessions;
@@ -60,6 +61,7 @@ pub fn router(broker: Arc<OnceLock<Arc<Broker>>>) -> Router {
     });
     let api = api::routes()
         .merge(actions::routes())
+        .merge(destructive::routes())
         .merge(login::routes())
         .layer(middleware::from_fn(same_origin_only));
     let all = Router::new().nest("/api", api).merge(static_files::routes());

@@ -19,17 +19,21 @@ const FILES: &[(&str, &str)] = files![
     "actions.js",
     "address.js",
     "api.js",
+    "destructive.js",
     "dom.js",
     "format.js",
     "groups.js",
     "icon.svg",
     "main.js",
     "overview.js",
+    "partitions.js",
     "plot.js",
+    "record-table.js",
     "records.js",
     "settings.js",
     "style.css",
     "table.js",
+    "topic.js",
     "topics.js",
     "uplot/LICENSE",
     "uplot/uPlot.iife.min.js",
@@ -61,6 +65,6 @@ mod tests {
 
     #[test]
     fn page_is_small_without_compression() {
-        assert!(INDEX.len() + FILES.iter().map(|(_, text)| text.len()).sum::<usize>() < 150_000);
+        assert!(INDEX.len() + FILES.iter().map(|(_, text)| text.len()).sum::<usize>() < 175_000);
     }
 }

@@ -129,6 +129,18 @@ impl Visitor {
         }
     }
 
+    /// Fails unless the visitor may also delete something or change a setting, as far as the ACLs allow it.
+    pub fn may_destroy(&self) -> Result<(), HttpFailure> {
+        self.may_act()?;
+        if self.broker.broker_config().admin_actions_destructive_enable {
+            return Ok(());
+        }
+        Err(HttpFailure::new(
+            StatusCode::FORBIDDEN,
+            "the web UI deletes nothing and changes no setting unless admin.actions.destructive.enable is set",
+        ))
+    }
+
     fn has_logged_in(&self, to: &str) -> Result<(), HttpFailure> {
         if self.user.is_some() {
             return Ok(());

@@ -15,13 +15,13 @@ const FORMS = { automatic: "automatic (schema)", raw: "raw text", int32: "int32"
  * @param {(values: Record<string, string>) => Promise<import("./dom.js").Child[]>} submit Returns what to show as the result.
  * @param {import("./dom.js").Child[]} controls
  */
-function action(title, submit, ...controls) {
+export function action(title, submit, ...controls) {
   const result = h("div", { role: "status" });
   const send = guarded(result, submit);
   const inputs = form(send, ...controls);
   // A preview must not stand beside other choices than its own.
   inputs.addEventListener("input", () => show(result));
-  const element = h("details", { class: "card", hidden: true }, h("summary", {}, title), inputs, result);
+  const element = h("details", { class: "action", name: "action", hidden: true }, h("summary", {}, title), inputs, result);
   return { element, result, draw: () => (element.hidden = !session.access?.actions) };
 }
 

@@ -68,6 +68,16 @@ export function state(isGood, text) {
   return h("span", { class: isGood ? "good" : "bad" }, h("span", { "aria-hidden": "true" }, isGood ? "✓ " : "! "), text);
 }
 
+/** The id of a broker, which must not be taken for a count. @param {number | null} id */
+export function brokerId(id) {
+  return h("span", { class: "id", title: `broker ${id}` }, `#${id}`);
+}
+
+/** @param {number[]} ids */
+export function brokerIds(ids) {
+  return h("span", {}, ids.length === 0 ? "none" : ids.flatMap((id, index) => [index > 0 && " ", brokerId(id)]));
+}
+
 /** Stands for a missing figure. The notice above the view has the causes too. @param {string | undefined} cause */
 export function unknown(cause) {
   return h("span", { title: cause }, cause ? state(false, "unknown") : "unknown");

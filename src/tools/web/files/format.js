@@ -11,6 +11,8 @@ const TIME_UNITS = [
 ];
 /** The most characters or bytes that are shown of a key, a header or a value. */
 const SHOWN_MAX = 16_384;
+/** The most characters of a key or a value in a row that is not expanded. */
+const LINE_MAX = 300;
 
 /** The state of a broker or of a replica's data, in the words of the command line's tables. @param {string} state */
 export function stateLabel(state) {
@@ -61,7 +63,7 @@ export function timestamp(ms) {
 }
 
 /** Whether it is no UTF-8, or has control characters that no text has. @param {Bytes} data */
-export function isBinary(data) {
+function isBinary(data) {
   return data !== null && (typeof data !== "string" || /[\0-\x08\x0e-\x1a]/.test(data.slice(0, SHOWN_MAX)));
 }
 
@@ -71,47 +73,75 @@ function bytesOf(data) {
 }
 
 /** The integer of Java's serializers that has this size. @param {Bytes} data */
-export function integerType(data) {
+function integerType(data) {
   const size = data === null ? 0 : bytesOf(data).length;
   return size === 4 ? "int32" : size === 8 ? "int64" : undefined;
 }
 
 /**
- * How the keys or the values of a topic are shown: "text", "int32", "int64" or "hex".
- * @param {string} before The form of those that were shown earlier.
+ * "int32" or "int64" if these keys or values are integers, else "text". Some integers have the bytes of a text, so the majority decides.
  * @param {Bytes[]} all
  */
-export function automaticForm(before, all) {
+export function commonForm(all) {
   const present = all.filter((data) => data !== null);
-  if (before === "text" && !present.some(isBinary)) return "text";
+  if (present.filter(isBinary).length * 2 <= present.length) return "text";
 
-  const type = before === "text" ? integerType(present[0] ?? null) : before;
-  return type && present.every((data) => integerType(data) === type) ? type : "hex";
+  const type = integerType(present[0] ?? null);
+  return type && present.every((data) => integerType(data) === type) ? type : "text";
 }
 
 /**
- * A key, a header or a value. A text that is no JSON is shown as it is.
- * @param {NonNullable<Bytes>} data
- * @param {string | null} form "text", "json", "hex", or the `integerType` of the data
+ * How one key or value is shown: "text", "hex", "int32" or "int64".
+ * @param {Bytes} data
+ * @param {string | null} chosen What the user has chosen for all records.
+ * @param {string} common The `commonForm` of the records on the page.
  */
-export function content(data, form) {
+export function formOf(data, chosen, common) {
+  if (chosen === "hex") return "hex";
+  if (chosen === "text" || chosen === "json") return "text";
+
+  const type = chosen === "integer" || common !== "text" ? integerType(data) : undefined;
+  return type ?? (isBinary(data) ? "hex" : "text");
+}
+
+/** All of a key, a header or a value. @param {NonNullable<Bytes>} data @param {string} form */
+export function whole(data, form) {
   if (form === "hex") return hex(bytesOf(data));
   if (form === "int32") return String(new DataView(bytesOf(data).buffer).getInt32(0));
   if (form === "int64") return String(new DataView(bytesOf(data).buffer).getBigInt64(0));
-  const whole = typeof data === "string" ? data : new TextDecoder().decode(bytesOf(data));
-  const text = whole.slice(0, SHOWN_MAX);
-  return (form === "json" && isJson(whole) ? indented(text) : text) + rest(whole.length, "character");
+  return typeof data === "string" ? data : new TextDecoder().decode(bytesOf(data));
+}
+
+/** As much as fits into one line of a table. @param {NonNullable<Bytes>} data @param {string} form */
+export function beginning(data, form) {
+  const text = form === "hex" ? hex(bytesOf(data).subarray(0, LINE_MAX)) : whole(data, form);
+  return text.slice(0, LINE_MAX).replace(/\s+/g, " ") + (text.length > LINE_MAX ? "…" : "");
+}
+
+/**
+ * As much as the page shows. The form "json" indents a text that is JSON, and leaves other texts as they are.
+ * @param {NonNullable<Bytes>} data
+ * @param {string} form
+ */
+export function content(data, form) {
+  if (form === "hex") {
+    const all = bytesOf(data);
+    return hex(all.subarray(0, SHOWN_MAX)) + rest(all.length, "byte");
+  }
+
+  const all = whole(data, form);
+  const text = all.slice(0, SHOWN_MAX);
+  return (form === "json" && isJson(all) ? indented(text) : text) + rest(all.length, "character");
 }
 
 /** @param {Uint8Array} data */
 function hex(data) {
-  const digits = [...data.subarray(0, SHOWN_MAX)].map((byte) => byte.toString(16).padStart(2, "0"));
-  return digits.join(" ") + rest(data.length, "byte");
+  return Array.from(data, (byte) => byte.toString(16).padStart(2, "0")).join(" ");
 }
 
 /** @param {number} length @param {string} unit */
 function rest(length, unit) {
-  return length > SHOWN_MAX ? `\n… and ${count(length - SHOWN_MAX, `more ${unit}`)}; ketcd topic consume prints all` : "";
+  return length > SHOWN_MAX ? `\n… and ${count(length - SHOWN_MAX, `more ${unit}`)}; "Copy" takes all` : "";
 }
 
 /** @param {string} text */

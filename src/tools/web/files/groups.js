@@ -3,7 +3,8 @@
 import { resetAction } from "./actions.js";
 import { to } from "./address.js";
 import { get } from "./api.js";
-import { facts, h, show, state, unknown } from "./dom.js";
+import { deleteGroupAction } from "./destructive.js";
+import { brokerId, facts, h, show, state, unknown } from "./dom.js";
 import { duration, number, short } from "./format.js";
 import { pauseFor } from "./overview.js";
 import { SPAN_MS, plot } from "./plot.js";
@@ -138,7 +139,11 @@ class Standstills {
 
 /** @param {string} name @returns {View} */
 export function group(name) {
-  const [summary, tables, reset] = [h("div"), h("div"), resetAction(name)];
+  const summary = h("div");
+  const tables = h("div");
+  const reset = resetAction(name);
+  const deletion = deleteGroupAction(name);
+  const actions = h("div", { class: "actions" }, reset.element, deletion.element);
   const [inRecords, inTime] = [
     plot("Lag in records", ["all partitions"], short),
     plot("Lag in time", ["oldest unread record"], duration, 15_000),
@@ -152,7 +157,7 @@ export function group(name) {
   let lag;
   return {
     title: `Group ${name}`,
-    elements: [summary, reset.element, h("div", { class: "plots" }, inRecords.element, inTime.element), tables],
+    elements: [summary, actions, h("div", { class: "plots" }, inRecords.element, inTime.element), tables],
     async load() {
       [described] = await get("group", { group: name });
       [lag] = await get("lag", { group: name });
@@ -164,10 +169,12 @@ export function group(name) {
     draw() {
       if (!described || !lag) return;
       const still = lag.partitions.filter((partition) => standstills.of(partition)).length;
-      const { state: State, type: Type, members, coordinator: Coordinator } = described;
+      const { state: State, type: Type, members } = described;
+      const Coordinator = brokerId(described.coordinator);
       const stuck = still > 0 ? state(false, number(still)) : 0;
       show(summary, facts({ State, Members: members.length, Lag: lagText(lag), "Partitions that do not move": stuck, Type, Coordinator }));
       reset.draw(lag.partitions.map((partition) => partition.topic));
+      deletion.draw();
       inRecords.set(history.map(({ at, records }) => [at, records]));
       inTime.set(history.map(({ at, ms }) => [at, ms]));
       const partitions = mainTable("Partitions", partitionColumns(standstills), lag.partitions);

@@ -8,8 +8,9 @@ import { problems, show } from "./dom.js";
 import { timeOfDay } from "./format.js";
 import { group, groups } from "./groups.js";
 import { broker, overview } from "./overview.js";
-import { records } from "./records.js";
-import { partition, topic, topics } from "./topics.js";
+import { partition } from "./partitions.js";
+import { TABS, topic } from "./topic.js";
+import { topics } from "./topics.js";
 
 const RETRY_MS = 2_000;
 const [title, notice, content] = /** @type {[HTMLElement, HTMLElement, HTMLElement]} */ (
@@ -33,8 +34,7 @@ function viewOf(path) {
   if (kind === "groups") return name ? group(name) : groups();
   if (kind !== "topics") return { title: "No such view", elements: [], load: async () => Infinity, draw() {} };
   if (!name) return topics();
-  if (!part) return topic(name);
-  return part === "records" ? records(name, load) : partition(name, part);
+  return !part || Object.hasOwn(TABS, part) ? topic(name, part || undefined, load) : partition(name, part);
 }
 
 /** @param {string} part */

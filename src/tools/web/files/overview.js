@@ -3,7 +3,7 @@
 import { session } from "./account.js";
 import { to } from "./address.js";
 import { get } from "./api.js";
-import { facts, h, problems, show, state } from "./dom.js";
+import { brokerId, facts, h, problems, show, state } from "./dom.js";
 import { bytes, number, short, stateLabel } from "./format.js";
 import { plot } from "./plot.js";
 import { SETTINGS } from "./settings.js";
@@ -73,7 +73,7 @@ function brokerTable({ brokers, controller }) {
       name: "Broker",
       value: (it) => it.id,
       cell: (it) => [
-        h("a", { href: to("brokers", it.id), "aria-label": `broker ${it.id}` }, it.id),
+        h("a", { href: to("brokers", it.id), "aria-label": `broker ${it.id}` }, brokerId(it.id)),
         it.id === controller && " (controller)",
       ],
     },

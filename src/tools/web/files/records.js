@@ -2,10 +2,11 @@
 
 import { loginHint } from "./account.js";
 import { ROLES, produceAction } from "./actions.js";
-import { address, here, to } from "./address.js";
+import { address, here } from "./address.js";
 import { get } from "./api.js";
-import { field, form, h, problems, select, show, state } from "./dom.js";
-import { automaticForm, content, count, integerType, isBinary, timestamp } from "./format.js";
+import { field, form, h, problems, select, show } from "./dom.js";
+import { commonForm, count } from "./format.js";
+import { RecordTable } from "./record-table.js";
 
 /** The most records on the page, and about their most characters. */
 const SHOWN = 100;
@@ -120,47 +121,56 @@ function hasPartitionBack(now, before) {
   return missing(before).some((index) => !missing(now).includes(index));
 }
 
-/** @param {string} topic @param {() => void} reload @returns {View} */
+/** @param {string} topic @param {() => void} reload @returns {Tab} */
 export function records(topic, reload) {
   let search = new Search(topic);
-  /** Once a key or a value of the topic was no text, all are shown as integers or in hex, also on other pages. */
-  const automatic = { key: "text", value: "text" };
+  const common = { key: "text", value: "text" };
   const withSchema = new Set();
-  const [choices, list] = [choicesForm(), h("div")];
-  const restart = () => {
+  const choices = choicesForm();
+  const list = h("div");
+  const table = new RecordTable(list, draw);
+  const produce = produceAction(topic, restart);
+  // The same choices again show what is new.
+  choices.addEventListener("submit", restart);
+
+  function restart() {
     search = new Search(topic);
     show(list);
     reload();
-  };
-  // The same choices again show what is new.
-  choices.addEventListener("submit", restart);
-  const produce = produceAction(topic, restart);
+  }
+
+  function draw() {
+    if (search.key !== Search.key()) {
+      fill(choices);
+      return restart();
+    }
+    if (search.isOutdated) return restart();
+
+    for (const role of ROLES) {
+      const undecoded = search.records.filter((it) => !it[`${role}_decoded`]).map((it) => it[role]);
+      // A page without records says nothing about the topic.
+      if (undecoded.some((data) => data !== null)) common[role] = commonForm(undecoded);
+      if (undecoded.length < search.records.length) withSchema.add(role);
+      produce.suggestForm(role, withSchema.has(role) ? "automatic" : common[role]);
+    }
+
+    const shown = search.showsNewestFirst ? search.records.toReversed() : search.records;
+    show(list, loginHint("records") || [...heading(search), table.element(shown, { ...common, chosen: wanted().form })]);
+  }
+
   return {
-    title: `Records of ${topic}`,
-    elements: [h("p", { class: "links" }, h("a", { href: to("topics", topic) }, "Topic")), produce.element, choices, list],
+    elements: [choices, list],
+    actions: [produce],
     needsLogin: true,
     async load() {
-      produce.draw();
       choices.hidden = Boolean(loginHint(""));
       if (choices.hidden) return Infinity;
       if (search.isComplete && search.live) await search.updateTransactions();
       if (!search.isComplete || search.live) await search.advance();
       return !search.isComplete ? SEARCH_PAUSE_MS : search.live ? LIVE_PAUSE_MS : Infinity;
     },
-    draw() {
-      if (search.key !== Search.key()) {
-        fill(choices);
-        return restart();
-      }
-      if (search.isOutdated) return restart();
-      for (const role of ROLES) {
-        const undecoded = search.records.filter((it) => !it[`${role}_decoded`]).map((it) => it[role]);
-        automatic[role] = automaticForm(automatic[role], undecoded);
-        if (undecoded.length < search.records.length) withSchema.add(role);
-        produce.suggestForm(role, withSchema.has(role) ? "automatic" : automatic[role]);
-      }
-      show(list, loginHint("records") || results(search, automatic));
-    },
+    draw,
+    restart,
   };
 }
 
@@ -195,9 +205,9 @@ function fill(choices) {
   }
 }
 
-/** @param {Search} search @param {{ key: string, value: string }} automatic */
-function results(search, automatic) {
-  const { last, oldest, newest, records } = search;
+/** What stands above the records: their number, the links to other pages, and what is missing. @param {Search} search */
+function heading(search) {
+  const { last, oldest, newest } = search;
   if (!last || !oldest || !newest) return [];
   const command = `ketcd topic consume ${search.query.topic} -n 1`;
   const missing = [
@@ -213,50 +223,8 @@ function results(search, automatic) {
   ];
   const progress =
     !search.isComplete && h("progress", { value: search.searched, max: search.searched + last.left, "aria-label": "searched" });
-  const { form } = wanted();
-  const forms = { key: form ?? automatic.key, value: form ?? automatic.value, chosen: form };
   return [
     h("p", { class: "links" }, h("span", { class: "faint", role: !search.live && "status" }, search.status()), progress, links),
     h("div", {}, problems(missing)),
-    ...(search.showsNewestFirst ? records.toReversed() : records).map((record) => card(record, forms)),
   ];
-}
-
-/** @type {Record<string, string>} */
-const TRANSACTIONS = { aborted: "aborted", open: "in an open transaction" };
-
-/** @param {KafkaRecord} record @param {{ key: string, value: string, chosen: string | null }} forms */
-function card(record, forms) {
-  const text = (/** @type {Bytes} */ data, /** @type {string | null} */ as) =>
-    data === null || data === "" ? h("i", { class: "faint" }, data === null ? "null" : "empty") : h("bdi", {}, content(data, as));
-  const part = (/** @type {string} */ name, /** @type {(Node | string)[]} */ ...parts) => [
-    h("dt", {}, name),
-    h("dd", {}, h("pre", {}, parts)),
-  ];
-  const decodable = (/** @type {"key" | "value"} */ name) => {
-    const type = forms[name].startsWith("int") && integerType(record[name]);
-    if (type && (forms.chosen || !record[`${name}_decoded`])) {
-      return part(name, text(record[name], type), h("span", { class: "faint" }, ` · ${type}`));
-    }
-
-    const decoded = forms.chosen === "hex" ? undefined : record[`${name}_decoded`];
-    if (!decoded) return part(name, text(record[name], forms[name]));
-    if (decoded.json === undefined) return part(name, text(record[name], "hex"), "\n", state(false, `not decoded: ${decoded.error}`));
-    return part(
-      name,
-      text(decoded.json, forms.chosen),
-      h("span", { class: "faint" }, ` · schema ${decoded.schema_id ?? decoded.schema_guid}`),
-    );
-  };
-  const time = record.timestamp === null ? "" : ` · ${timestamp(record.timestamp)}`;
-  const mark = TRANSACTIONS[record.transaction ?? ""];
-  const headers = record.headers.flatMap(({ key, value }) =>
-    part("header", text(key, "text"), ": ", text(value, forms.chosen ?? (isBinary(value) ? "hex" : "text"))),
-  );
-  return h(
-    "article",
-    { class: "card record" },
-    h("h2", {}, `partition ${record.partition} · offset ${record.offset}${time}`, mark ? [" · ", state(false, mark)] : []),
-    h("dl", {}, record.key !== null && decodable("key"), headers, decodable("value")),
-  );
 }

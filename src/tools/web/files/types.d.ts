@@ -14,6 +14,14 @@ interface View {
   draw(): void;
 }
 
+/** One tab on the page of a topic. */
+interface Tab extends Omit<View, "title"> {
+  /** The forms that belong to this tab. They stand beside the actions of the whole topic. */
+  actions?: { element: HTMLElement; draw(): unknown }[];
+  /** Forgets what was loaded, and loads it again. */
+  restart?(): void;
+}
+
 interface Routes {
   cluster: Cluster;
   traffic: Sample[];
@@ -36,6 +44,10 @@ interface Actions {
   create: { name: string };
   preview: Move[];
   reset: Move[];
+  "empty-topic": unknown;
+  "delete-topic": unknown;
+  "alter-topic": unknown;
+  "delete-group": unknown;
 }
 
 interface Move {
@@ -98,7 +110,12 @@ interface Usage {
   records_per_second?: number;
 }
 
-interface ListedTopic extends Usage {
+interface RecordCount {
+  records?: number;
+  records_are_incomplete?: boolean;
+}
+
+interface ListedTopic extends Usage, RecordCount {
   name: string;
   partitions: number;
   replication_factor: number;
@@ -114,6 +131,7 @@ interface Topic {
   id: string;
   replication_factor: number;
   partitions: Partition[];
+  configs: Record<string, string | null>;
 }
 
 interface Partition extends Usage {
@@ -187,7 +205,13 @@ interface OpenTransaction {
   age_ms: number | null;
 }
 
-type Access = RecordAccess & { logged_in_as: string | null; offers_login: boolean; actions: boolean; overview: boolean };
+type Access = RecordAccess & {
+  logged_in_as: string | null;
+  offers_login: boolean;
+  actions: boolean;
+  destructive_actions: boolean;
+  overview: boolean;
+};
 
 type RecordAccess = { records: "open" } | { records: "login"; user: string | null } | { records: "unavailable"; reason: string };
 

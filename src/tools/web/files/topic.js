@@ -1,0 +1,201 @@
+// The page of one topic: its figures, its actions, and one of its tabs.
+
+import { session } from "./account.js";
+import { to } from "./address.js";
+import { gaps, get } from "./api.js";
+import { alterAction, deleteTopicAction, emptyAction } from "./destructive.js";
+import { facts, h, problems, show } from "./dom.js";
+import { count, number } from "./format.js";
+import { groupsTable, lagPause } from "./groups.js";
+import { pauseFor } from "./overview.js";
+import { offsetsIn, partitionsTable } from "./partitions.js";
+import { records } from "./records.js";
+import { SETTINGS } from "./settings.js";
+import { table } from "./table.js";
+import { recordCount, size, sum } from "./topics.js";
+
+/** The labels of the tabs, by the last part of their address. */
+export const TABS = { records: "Records", partitions: "Partitions", groups: "Consumer groups", settings: "Settings" };
+
+/** The description of a topic. The tab of records loads much more often, so this keeps a pace of its own. */
+class Summary {
+  /** @type {Topic | undefined} */
+  topic;
+  /** @type {number | undefined} */
+  recordsPerSecond;
+  #loadedAt = 0;
+  #dueAt = 0;
+  /** @type {string[]} */
+  #gaps = [];
+
+  /** @param {string} name @param {boolean} wantsRates Whether the brokers count the records of each partition, which takes a second. */
+  constructor(name, wantsRates) {
+    this.name = name;
+    this.wantsRates = wantsRates;
+  }
+
+  expire() {
+    this.#dueAt = 0;
+  }
+
+  /** Asks the broker if that is due. Returns the milliseconds until the next time. */
+  async load() {
+    if (Date.now() >= this.#dueAt) {
+      const isFirst = this.topic === undefined;
+      const [topic] = await get("topic", { topic: this.name, rate: this.wantsRates && !isFirst });
+      this.#note(topic);
+      this.#gaps = [...gaps];
+      this.#dueAt = this.wantsRates && isFirst ? 0 : Date.now() + pauseFor(topic.partitions.length);
+    }
+
+    for (const cause of this.#gaps) gaps.add(cause);
+    return Math.max(0, this.#dueAt - Date.now());
+  }
+
+  /** @param {Topic} topic */
+  #note(topic) {
+    const before = new Map(this.topic?.id === topic.id ? this.topic.partitions.map((it) => [it.partition, it.end_offset]) : []);
+    const added = sum(topic.partitions, ({ partition, end_offset: end }) => (end === null ? 0 : end - (before.get(partition) ?? end)));
+    const seconds = (Date.now() - this.#loadedAt) / 1000;
+
+    this.recordsPerSecond = before.size > 0 && seconds > 0 ? Math.max(0, added) / seconds : undefined;
+    this.topic = topic;
+    this.#loadedAt = Date.now();
+  }
+
+  elements() {
+    if (!this.topic) return [];
+
+    const { partitions, configs, replication_factor: factor, id } = this.topic;
+    const figures = facts({
+      Records: recordCount({
+        records: sum(partitions, offsetsIn),
+        records_are_incomplete: partitions.some((it) => offsetsIn(it) === undefined),
+        cleanup_policy: configs["cleanup.policy"],
+      }),
+      "Records/s": this.recordsPerSecond === undefined ? null : number(this.recordsPerSecond),
+      "Size of all replicas": size({
+        size_bytes: sum(partitions, (it) => it.size_bytes),
+        size_is_incomplete: partitions.some((it) => it.size_is_incomplete),
+      }),
+      Partitions: number(partitions.length),
+      "Replication factor": factor,
+      Id: id,
+    });
+    return [figures, refusedWrites(partitions)];
+  }
+}
+
+/** @param {Partition[]} partitions */
+function refusedWrites(partitions) {
+  const refusing = partitions.filter((it) => it.under_min_isr).length;
+  const cause = "fewer replicas are in sync than min.insync.replicas asks for; see ketcd cluster health";
+  return refusing > 0 && problems([`writes with acks=all are refused in ${count(refusing, "partition")}: ${cause}`]);
+}
+
+/** @param {string} name @param {string | undefined} chosen The tab that the address names. @param {() => void} reload @returns {View} */
+export function topic(name, chosen, reload) {
+  const summary = new Summary(name, chosen === "partitions");
+  const refresh = () => {
+    summary.expire();
+    reload();
+  };
+  const tab = tabOf(chosen, summary, refresh);
+  const emptied = () => (tab.restart ?? refresh)();
+  const actions = [...(tab.actions ?? []), emptyAction(name, emptied), deleteTopicAction(name)];
+
+  const link = (/** @type {[string, string]} */ [part, label]) =>
+    h("a", { href: to("topics", name, part), "aria-current": part === (chosen ?? "records") && "page" }, label);
+  const tabs = h("nav", { class: "tabs", "aria-label": "Parts of the topic" }, Object.entries(TABS).map(link));
+  const figures = h("div");
+  const bar = h("div", { class: "actions" }, tabs, ...actions.map((action) => action.element));
+
+  return {
+    title: `Topic ${name}`,
+    elements: [figures, bar, ...tab.elements],
+    needsLogin: tab.needsLogin,
+    async load() {
+      if (!chosen && session.access?.records === "unavailable") {
+        location.replace(to("topics", name, "partitions"));
+        return Infinity;
+      }
+
+      for (const action of actions) action.draw();
+      const pause = await summary.load();
+      // The figures also appear if the ACLs refuse the tab.
+      show(figures, summary.elements());
+      return Math.min(pause, await tab.load());
+    },
+    draw: tab.draw,
+  };
+}
+
+/** @param {string | undefined} chosen @param {Summary} summary @param {() => void} refresh @returns {Tab} */
+function tabOf(chosen, summary, refresh) {
+  if (chosen === "partitions") return partitionsTab(summary);
+  if (chosen === "groups") return groupsTab(summary.name);
+  return chosen === "settings" ? settingsTab(summary.name, refresh) : records(summary.name, refresh);
+}
+
+/** @param {Summary} summary @returns {Tab} */
+function partitionsTab(summary) {
+  const content = h("div");
+  return {
+    elements: [content],
+    load: async () => Infinity,
+    draw: () => summary.topic && show(content, partitionsTable(summary.name, summary.topic.partitions)),
+  };
+}
+
+/** @param {string} name @returns {Tab} */
+function groupsTab(name) {
+  const content = h("div");
+  /** @type {GroupLag[] | undefined} */
+  let groups;
+  let dueAt = 0;
+  return {
+    elements: [content],
+    async load() {
+      // The lag of many groups costs more than the figures of the topic, so it is loaded less often.
+      if (Date.now() >= dueAt) {
+        groups = await get("lag", { topic: name });
+        dueAt = Date.now() + lagPause(groups);
+      }
+      return dueAt - Date.now();
+    },
+    draw: () => groups && show(content, groupsTable(groups)),
+  };
+}
+
+/** @param {string} name @param {() => void} refresh @returns {Tab} */
+function settingsTab(name, refresh) {
+  const content = h("div");
+  const alter = alterAction(name, refresh);
+  /** @type {Setting[] | undefined} */
+  let settings;
+
+  /** @type {import("./table.js").Column<Setting>} */
+  const change = {
+    name: "Action",
+    value: () => null,
+    cell: (it) => h("button", { type: "button", class: "small", "data-key": it.key, "aria-label": `Change ${it.key}` }, "Change"),
+  };
+  content.addEventListener("click", ({ target }) => {
+    const setting = settings?.find((it) => target instanceof HTMLElement && it.key === target.dataset.key);
+    if (setting) alter.begin(setting);
+  });
+
+  return {
+    elements: [content],
+    actions: [alter],
+    async load() {
+      settings = await get("settings", { topic: name });
+      settings.sort((a, b) => Number(a.source === "default") - Number(b.source === "default"));
+      return Infinity;
+    },
+    draw() {
+      const columns = session.access?.destructive_actions ? [...SETTINGS, change] : SETTINGS;
+      if (settings) show(content, table("Settings", columns, settings));
+    },
+  };
+}
