@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Gives the volumes of Strimzi or of Bitnami's chart to ketcd's chart: see "On Kubernetes" in docs/migration.md. Each step can be repeated.
+# Gives the volumes of Strimzi or of Bitnami's chart to ketcd's chart: see docs/migration.md#on-kubernetes. Each step can be repeated.
 set -euo pipefail
 
 usage() {

@@ -40,7 +40,7 @@ for QEMU_PAGESIZE in 4096 16384 65536; do
     export QEMU_PAGESIZE
     rm -rf ketcd-data
     start
-    first_commands=$(awk '/^```sh$/ { inside = 1; next } inside && /^```/ { exit } inside' "$readme")
+    first_commands=$(sed -n '/^\$ export PATH/,/^```/s/^\$ //p' "$readme")
     bash -ec "$first_commands" >printed
     grep -qx hi printed || fail "the README's commands print: $(cat printed)"
 

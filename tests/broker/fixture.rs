@@ -95,9 +95,9 @@ impl OwnBroker {
         &self.node
     }
 
-    /// The endpoint of its embedded store.
+    /// The endpoint of its embedded etcd.
     pub fn etcd(&self) -> String {
-        self.node.etcd_endpoint().expect("a broker with an embedded store")
+        self.node.etcd_endpoint().expect("a broker with an embedded etcd")
     }
 
     pub async fn stop(self) {

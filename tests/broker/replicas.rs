@@ -45,7 +45,7 @@ const ELECTION_NOT_NEEDED: i16 = 84;
 const NO_REASSIGNMENT_IN_PROGRESS: i16 = 85;
 const BROKER_ID_NOT_REGISTERED: i16 = 102;
 
-/// Brokers 0, 1 and 2; broker 0 runs the embedded store.
+/// Brokers 0, 1 and 2; broker 0 runs the embedded etcd.
 pub struct ThreeBrokers {
     pub brokers: Vec<Option<OwnBroker>>,
     data: Vec<TempDir>,

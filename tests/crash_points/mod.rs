@@ -120,7 +120,7 @@ impl Changes {
     }
 }
 
-/// The number of topics in the embedded store of a broker, with those whose deletion is not finished.
+/// The number of topics in the embedded etcd of a broker, with those whose deletion is not finished.
 async fn topics_in_etcd(node: &Broker) -> i64 {
     let mut client = Client::connect([node.embedded_etcd()], None).await.unwrap();
     let count = GetOptions::new().with_prefix().with_count_only();

@@ -97,7 +97,10 @@ fn cluster_whose_other_voters_have_lost_their_volumes_is_restored_from_the_last_
         .ok("echo kept | ketcd topic produce orders -b kafka1 && crash 2 && crash 3 && rm -r /data2 /data3");
     services.ok("stop 1");
     services.ok("up 1; until members_of 1 | grep kafka3:9093; do sleep 0.1; done");
-    services.exec("up 2; up 3", "restore the metadata as docs/compose.md says");
+    services.exec(
+        "up 2; up 3",
+        "restore the metadata as docs/compose.md#when-most-voters-have-lost-their-volumes says",
+    );
 
     // The steps of docs/compose.md.
     services.ok("test ! -e /data2/etcd/member && crash 1 && cub kafka-ready -b kafka2:9092 2 120");

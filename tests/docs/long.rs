@@ -1,43 +1,27 @@
-//! A reader of a page: a shell in namespaces of its own, with nothing but loopback, in a copy of the repository whose program is built.
+//! Follows each page in namespaces of its own, with nothing but loopback, in a copy of the repository whose program is built.
 
-use std::os::unix::fs::symlink;
-use std::path::PathBuf;
-use std::process::Stdio;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use harness::etcd::Release;
-use harness::{TIMEOUT, Weight, namespaces, peers, program, repository, skip};
+use harness::manual::{Mark, Page, Reader, copy_of_repository, pages};
+use harness::{TIMEOUT, Weight, namespaces, peers, skip};
 
-use crate::docs::page::{Block, BlockAction, Page, pages};
-
-/// What the shell knows before the first command. Each job has its own process group, so that a stop reaches it as Ctrl-C does.
-const BEGIN: &str = r#"
-set -em -o pipefail
-ip link set lo up
-serve() {
-    until grep -q ready "$1" 2>/dev/null; do
-        kill -0 $! || { cat "$1"; exit 1; }
-        sleep 0.05
-    done
-    cat "$1"
-}
-stop_brokers() {
-    for job in $(jobs -p); do
-        [ "$(cat "/proc/$job/comm")" = etcd ] || { kill -INT -- "-$job"; wait "$job" || true; }
-    done
-}
-"#;
+use super::is_skipped;
 
 #[test]
-fn commands_succeed() {
+fn commands_succeed_and_print_what_the_pages_show() {
     let programs = match namespaces::command().and_then(|_| programs()) {
         Ok(programs) => programs,
         Err(why) => return skip(&why),
     };
+    let only = std::env::var("KETCD_PAGE").unwrap_or_default();
+
     let _permit = Weight::Heavy.take();
     std::thread::scope(|scope| {
-        for page in pages() {
+        for page in pages().into_iter().filter(|page| page.path.contains(&only)) {
             let programs = &programs;
-            scope.spawn(move || run(&page, programs));
+            scope.spawn(move || follow(&page, programs));
         }
     });
 }
@@ -60,70 +44,48 @@ fn programs() -> Result<Vec<PathBuf>, String> {
     Ok(vec![etcd.parent().unwrap().to_owned(), peers().join("python/bin")])
 }
 
-/// Runs the commands of `page`; panics if one fails.
-fn run(page: &Page, programs: &[PathBuf]) {
-    let place = copy_of_repository();
-    let mut path: Vec<PathBuf> = programs.to_vec();
+fn follow(page: &Page, programs: &[PathBuf]) {
+    let needs_machines = page.blocks.iter().any(|block| block.has(Mark::Machines));
+    if needs_machines && !rustix::process::geteuid().is_root() {
+        return skip(&format!("{} creates users, which needs root", page.path));
+    }
+
+    let folder = copy_of_repository();
+    let mut reader = Reader::new(page, folder.path(), &mut shell(page, folder.path(), programs));
+    reader.run(0, "ip link set lo up");
+    if needs_machines {
+        reader.run(0, "source tests/docs/machines/start.sh");
+    }
+
+    for block in page.blocks.iter().filter(|block| !is_skipped(block)) {
+        reader.follow(block);
+    }
+    reader.finish();
+}
+
+fn shell(page: &Page, folder: &Path, programs: &[PathBuf]) -> Command {
+    let mut path = programs.to_vec();
     if page.path != "README.md" {
         // The README has told the reader to do this.
-        path.insert(0, place.path().join("target/release"));
+        path.insert(0, folder.join("target/release"));
     }
     path.extend(std::env::split_paths(&std::env::var_os("PATH").unwrap()));
-    let script =
-        BEGIN.to_owned() + &page.blocks.iter().map(|block| commands(&page.path, block)).collect::<String>();
+
     let mut shell = namespaces::command().unwrap();
     for (name, _) in std::env::vars_os() {
-        if ["ETCD_", "MAKE"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
+        if ["ETCD_", "MAKE", "KETCD_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
             shell.env_remove(name);
         }
     }
-    let output = place.path().join("target/output");
-    let file = std::fs::File::create(&output).unwrap();
-    let status = shell
-        .args(["bash", "-c", &script])
-        .current_dir(place.path())
+    shell
+        .arg("bash")
         .env("PATH", std::env::join_paths(path).unwrap())
         // The program is built already.
         .env("CARGO", "true")
         .env("KETCD_TIMEOUT", format!("{}s", TIMEOUT.as_secs()))
-        // tests/setup/kafka-node.sh finds Apache Kafka there. It runs too briefly to gain from the second compiler of the JVM.
-        .env("KETCD_PEERS", peers())
-        .env("JAVA_TOOL_OPTIONS", "-XX:TieredStopAtLevel=1")
-        .stdin(Stdio::null())
-        .stdout(file.try_clone().unwrap())
-        .stderr(file)
-        .status()
-        .unwrap();
-    let output = std::fs::read(output).unwrap();
-    assert!(status.success(), "{}\n{}: {status} after this", String::from_utf8_lossy(&output), page.path);
-}
-
-/// The part of the script for one block.
-fn commands(page: &str, block: &Block) -> String {
-    let Block { line, purpose, text } = block;
-    let (stopped, server) = match purpose {
-        BlockAction::Run { stopped, server } => (stopped, server),
-        BlockAction::Python => return format!("python - <<'END OF FILE'\n{text}END OF FILE\n"),
-        BlockAction::File(name) => return format!("cat >{name} <<'END OF FILE'\n{text}END OF FILE\n"),
-        BlockAction::Skip(_) | BlockAction::Show => return String::new(),
-    };
-    let stop = if *stopped { "stop_brokers\n" } else { "" };
-    let title = format!("echo; echo '=== {page}:{line}'\n");
-    if *server {
-        format!("{stop}{title}(\n{text}) >server-{line} 2>&1 &\nserve server-{line}\n")
-    } else {
-        format!("{stop}{title}set -x\n{text}{{ set +x; }} 2>/dev/null\n")
-    }
-}
-
-/// A folder with the files of the repository that commands use, and a built program.
-fn copy_of_repository() -> tempfile::TempDir {
-    let place = harness::directory();
-    let release = place.path().join("target/release");
-    std::fs::create_dir_all(&release).unwrap();
-    symlink(program::path(), release.join("ketcd")).unwrap();
-    for name in ["Makefile", "config", "deploy", "tests"] {
-        symlink(repository(name), place.path().join(name)).unwrap();
-    }
-    place
+        // Hidden blocks pass this on as KETCD_PEERS. With that name, a broker would warn of it in the outputs.
+        .env("PEERS", peers())
+        // Apache Kafka runs too briefly to gain from the second compiler of the JVM.
+        .env("JAVA_TOOL_OPTIONS", "-XX:TieredStopAtLevel=1");
+    shell
 }

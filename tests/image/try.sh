@@ -56,9 +56,7 @@ until ketcd cluster health -b 127.0.0.2:9092 >printed 2>&1; do
     sleep 0.2
 done
 
-# The commands are in the first block that uses a topic.
-first_commands=$(awk '/^```/ { if (inside && block ~ /ketcd topic/) { printf "%s", block; exit } inside = $0 == "```sh"; block = ""; next }
-    { block = block $0 "\n" }' "$readme")
+first_commands=$(sed -n '/^\$ export PATH/,/^```/s/^\$ //p' "$readme")
 timeout 120 bash -eo pipefail -c "$first_commands" >printed || fail "the README's commands fail after: $(cat printed)"
 grep -qx hi printed || fail "the README's commands print: $(cat printed)"
 echo "ok: $image runs the README's first commands"

@@ -75,7 +75,7 @@ impl Cluster {
         self.kubectl("get pods -l app.kubernetes.io/name=ketcd-etcd -o jsonpath={.items[*].metadata.uid}{..deletionTimestamp}")
     }
 
-    /// The steps of docs/kubernetes.md.
+    /// The steps of docs/etcd.md.
     pub fn restart_etcd(&self) {
         for member in 0..3 {
             self.kubectl(&format!("delete pod ketcd-etcd-{member}"));

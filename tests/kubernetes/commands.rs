@@ -5,6 +5,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use harness::Wait;
+use harness::manual::Page;
 
 /// How long a kubectl command may wait.
 pub const LIMIT: &str = "--timeout=180s";
@@ -31,13 +32,10 @@ pub fn script(name: &str, arguments: &[&str]) -> String {
     run(path.to_str().unwrap(), arguments)
 }
 
-/// The first block of commands for Kubernetes in a document that contains `part`.
+/// The first code block of a page that contains `part`.
 pub fn documented(page: &str, part: &str) -> String {
-    let text = std::fs::read_to_string(page).unwrap();
-    let mut blocks = text
-        .split("```")
-        .filter_map(|block| block.strip_prefix("sh kubernetes\n").or(block.strip_prefix("yaml\n")));
-    blocks.find(|block| block.contains(part)).unwrap_or_else(|| panic!("{page} has no {part}")).to_owned()
+    let mut texts = Page::read(page).blocks.into_iter().map(|block| block.text);
+    texts.find(|text| text.contains(part)).unwrap_or_else(|| panic!("{page} has no {part}"))
 }
 
 /// Runs kubectl for one namespace.

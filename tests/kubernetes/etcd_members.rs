@@ -51,7 +51,7 @@ async fn member_joins_again_and_a_backup_replaces_a_lost_etcd() {
     cluster.delete();
 }
 
-/// The steps of docs/kubernetes.md.
+/// The steps of docs/etcd.md.
 fn change_password(cluster: &Cluster) {
     let begun = Instant::now();
     for command in ["user add ketcd-2 --new-user-password=other", "user grant-role ketcd-2 root"] {

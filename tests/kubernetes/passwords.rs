@@ -16,7 +16,7 @@ fn brokers_and_commands_work_after_the_documented_change_also_if_pods_get_the_fi
     helm(&cluster, &format!("install ketcd deploy/helm/ketcd --wait --set {values}"));
     cluster.kubectl("exec ketcd-0 -- ketcd topic create orders -p 6");
 
-    let commands = documented("docs/security.md", "replace -f").replace("-n ketcd", "-n passwords");
+    let commands = documented("docs/security.md", "replace -f").replace("-n kafka", "-n passwords");
     let without_annotation: Vec<_> = commands.lines().filter(|line| !line.contains("annotate")).collect();
     // A Secret that kustomize generates gets another name with each change.
     let renamed = format!(

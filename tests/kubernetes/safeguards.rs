@@ -90,7 +90,7 @@ async fn pods_of_a_node_that_is_gone_begin_empty_elsewhere() {
     cluster.delete();
 }
 
-/// The steps of docs/kubernetes.md.
+/// The steps of docs/etcd.md and docs/kubernetes.md.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn running_cluster_gets_a_login_and_a_larger_claim_template() {
     let mut cluster = Cluster::empty("open", 3);

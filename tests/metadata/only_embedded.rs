@@ -1,4 +1,4 @@
-//! Behaviour of the embedded store alone: its file, its limits, its address.
+//! Behaviour of the embedded etcd alone: its file, its limits, its address.
 
 use etcd_client::{Client, ConnectOptions, GetOptions, WatchOptions};
 use ketcd::embedded_etcd::{EmbeddedEtcd, EmbeddedOptions, FileError, Retention, StartError};

@@ -1,4 +1,4 @@
-//! The metadata module against servers: the embedded store, Debian's old etcd, and a current one. Every case runs on all of them,
+//! The metadata module against servers: the embedded etcd, Debian's old etcd, and a current one. Every case runs on all of them,
 //! except those that need a separate server process (killed, frozen).
 
 mod admin;

@@ -133,7 +133,7 @@ fn member_that_lost_its_data_is_reported_and_joins_again() {
 
     members.pop();
     std::fs::remove_dir_all(folder.path().join("2")).unwrap();
-    node.wait_for_line(0, "etcd has fewer members to lose");
+    node.wait_for_line(0, "one more failure of a member may stop etcd");
     eventually_blocking("the member is reported", || {
         health(&node).contains(&format!("{last} does not respond"))
     });

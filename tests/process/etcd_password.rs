@@ -87,7 +87,7 @@ async fn first_brokers_enable_authentication() {
     assert!(refused.to_string().contains("user name is empty"), "{refused}");
 }
 
-/// After a change of the password as in docs/kubernetes.md, the user is not root when etcd is lost.
+/// After a change of the password as in docs/etcd.md, the user is not root when etcd is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn first_broker_creates_its_user_beside_root() {
     let Some(etcd) = or_skip(Etcd::start(Release::Current).await) else { return };

@@ -50,7 +50,7 @@ async fn development_broker_keeps_topics_records_and_groups_in_new_cluster() {
     let if_exists = [&copy[..], &["--if-exists"]].concat();
     for (command, expected) in [
         (&if_exists[..], "copied to /ketcd/prod/"),
-        (&if_exists, "has no metadata store to copy"),
+        (&if_exists, "has no embedded etcd to copy"),
         (&copy, "nothing was changed"),
     ] {
         let (code, text) = ketcd(command);

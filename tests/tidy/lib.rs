@@ -136,7 +136,7 @@ const ACCESS_RULES: &[AccessRule] = &[
             // Measures this machine's loopback without a broker.
             "perf/",
         ],
-        instead: "only the server, net and the embedded store open sockets",
+        instead: "only the server, net and the embedded etcd open sockets",
     },
     AccessRule {
         names: &["TcpStream::connect", "lookup_host", "Client::connect"],

@@ -4,7 +4,7 @@ use std::fs::read_to_string;
 
 use super::source::{Source, read_tree, repository};
 
-const PAGES: [&str; 2] = ["docs/tiered-storage.md", "docs/disaster-recovery.md"];
+const PAGES: [&str; 3] = ["docs/tiered-storage.md", "docs/failures.md", "docs/disaster-recovery.md"];
 
 #[test]
 fn each_promise_is_in_the_manual_and_has_its_tests() {

@@ -116,7 +116,7 @@ listeners:
 # The name of one more Service with the ports of all listeners, such as that at which the clients of Kafka began.
 extraBootstrapService: ""
 
-# The pods take over the logs of Apache Kafka on their volumes: see "On Kubernetes" in docs/migration.md. Meanwhile no replicas are
+# The pods take over the logs of Apache Kafka on their volumes: see docs/migration.md#on-kubernetes. Meanwhile no replicas are
 # rebalanced, because the old files keep their space.
 adopt:
   enabled: false
@@ -153,7 +153,8 @@ etcd:
     seccompProfile:
       type: RuntimeDefault
 
-# TLS, authentication and ACLs on all listeners. docs/security.md makes the secrets. They need an external etcd with TLS.
+# TLS, authentication and ACLs on all listeners. docs/kubernetes.md#create-the-secrets makes the secrets. They need an external etcd
+# with TLS, or etcd.insecure in `config`.
 security:
   # A secret with ca.crt, tls.crt and tls.key, as cert-manager makes it. Empty: none of this.
   tlsSecret: ""

@@ -424,7 +424,7 @@ fn check_tiering(config: &Config, dynamic: &Dynamic<'_>, diff: Diff<'_>) -> Resu
     let rule = match (before, after) {
         (_, false) if topic.remote_delete_on_disable => return Ok(()),
         (_, false) => {
-            "deletes the records in the store, so it needs remote.log.delete.on.disable=true; to keep them and copy no more, \
+            "deletes the records in the bucket, so it needs remote.log.delete.on.disable=true; to keep them and copy no more, \
              set remote.log.copy.disable=true instead"
         }
         (false, true) if config.broker().store.url.is_none() => "needs remote.storage.url on all brokers",

@@ -31,7 +31,7 @@ fn node(keys: &BrokerConfig, settings: &Settings, problems: &mut Vec<Problem>) {
     if keys.rack.is_none() && settings.is_set_by_user("broker.rack") {
         let what = "is empty: replicas are placed without regard to zones";
         let help = "label the nodes with topology.kubernetes.io/zone; Kubernetes copies that to pods from 1.35 on, and \
-                    docs/kubernetes.md has a way for earlier versions";
+                    docs/kubernetes.md#nodes-and-zones has a way for earlier versions";
         problems.push(settings.warning("broker.rack", what).help(help));
     }
     // Kafka's tools accept any text. Refuse only what does not fit into meta.properties or on one line.

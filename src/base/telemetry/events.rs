@@ -56,9 +56,9 @@ metrics! {
     HANDLER_PANICS = counter ketcd_server_handler_panics;
     /// Requests with bytes after their last field, which were ignored
     TRAILING_BYTES_REQUESTS = counter ketcd_server_trailing_bytes_requests;
-    /// Calls to the store of tiered storage
+    /// Requests to the object store of tiered storage
     REMOTE_REQUESTS = counter ketcd_remote_requests;
-    /// Calls to the store of tiered storage that failed or took too long
+    /// Requests to the object store of tiered storage that failed or took too long
     REMOTE_ERRORS = counter ketcd_remote_errors;
     /// Bytes of record batches that were copied to the bucket (kafka.server:type=BrokerTopicMetrics,name=RemoteCopyBytesPerSec)
     REMOTE_COPIED_BYTES = counter ketcd_remote_copied_bytes;
@@ -88,11 +88,11 @@ metrics! {
     ISR_FAILED_CHANGES = counter ketcd_replication_isr_failed_changes;
     /// Leader elections that this broker lost because another one was faster
     BALLOTS_LOST = counter ketcd_replication_ballots_lost;
-    /// Sessions of dead brokers that this broker ended before their leases expired
+    /// Leases of crashed brokers that this broker has ended early, to speed up the failover
     SESSIONS_ENDED = counter ketcd_replication_sessions_ended;
-    /// Times that a replica here had committed records that its leader lacks: only after unclean elections
+    /// Times that a replica on this broker had to remove committed records because its leader lacked them, as after an unclean election
     CUTS_BELOW_HIGH_WATERMARK = counter ketcd_replication_cuts_below_high_watermark;
-    /// Offsets at the end of logs here whose records were committed and are on no replica any more
+    /// Committed records that are missing at the end of this broker's logs, and that no other replica has
     LOST_RECORDS = counter ketcd_replication_lost_records;
     /// Reassignments that this broker completed as controller
     COMPLETED_REASSIGNMENTS = counter ketcd_controller_completed_reassignments;
@@ -144,7 +144,7 @@ pub(super) fn write(scrape: &mut Scrape<'_>) {
         counter ketcd_log_removals each removals;
         /// Client connections closed or refused, by reason (connection-close-total)
         counter ketcd_server_connections_closed each closed;
-        /// Leader elections that this broker wrote, by kind (kafka.controller:type=ControllerStats,name=ElectionRateAndTimeMs and
+        /// Leader elections that this broker has carried out, by kind (kafka.controller:type=ControllerStats,name=ElectionRateAndTimeMs and
         /// UncleanLeaderElectionsPerSec)
         counter ketcd_replication_elections each elections;
     }

@@ -243,7 +243,7 @@ fn own_process(scrape: &mut Scrape<'_>) {
     let sample = |number: Option<u64>| number.map(|number| ([], number as f64));
     let used = |value: fn(Usage) -> u64| sample(usage.map(value));
     report! { scrape =>
-        /// The version that runs
+        /// Always 1, with the broker's version in its labels
         gauge ketcd_build_info each [([("version", env!("CARGO_PKG_VERSION"))], 1.0)];
         /// Memory that the process holds
         gauge process_resident_memory_bytes each used(|usage| usage.resident_bytes);

@@ -1,5 +1,5 @@
 //! Reads a cluster's keys from an etcd, and writes a [`Backup`] into one: for backups, and to copy the metadata of a single broker from its
-//! embedded store to etcd servers.
+//! embedded etcd to etcd servers.
 //!
 //! Revisions of the source mean nothing in the target: the cluster's record gets a new restore generation, after which brokers do not compare
 //! them. That record is written last. Until then there is no cluster, or brokers do not follow it ([`UNFINISHED`]), so an interrupted copy

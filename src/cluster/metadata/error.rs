@@ -121,7 +121,7 @@ pub enum MetadataError {
     /// The cluster id in etcd differs from the one on this node's disks.
     #[error(
         "etcd holds cluster {found}, this broker belongs to cluster {expected}. Check etcd.endpoints and cluster.name. If etcd has lost \
-         its data, run `ketcd meta restore DIR` with the brokers' first log directories, and for an embedded store with `--data DIR`. \
+         its data, run `ketcd meta restore DIR` with the brokers' first log directories, and for an embedded etcd with `--data DIR`. \
          After `ketcd adopt`, run `ketcd meta copy`. For a new cluster, use empty data directories"
     )]
     ClusterIdMismatch {

@@ -39,7 +39,7 @@ impl BucketCheck {
     pub async fn allows_new_cluster(self: Arc<Self>) -> Result<(), MetadataError> {
         match self.find_cluster().await {
             Ok(found) => *self.found.lock() = found,
-            Err(error) => warn!(%error, "the store does not tell whether it has a cluster to restore"),
+            Err(error) => warn!(%error, "the object store does not tell whether it has a cluster to restore"),
         }
 
         let Some(cluster_id) = self.found.lock().clone() else { return Ok(()) };

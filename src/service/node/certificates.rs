@@ -185,7 +185,7 @@ fn invalid(in_use: &[InUse], now_ms: Millis) -> Option<Problem> {
     let problem = Message {
         fact: &facts.join("; "),
         consequence: "new connections fail",
-        repair: "put a valid one in ssl.keystore.location",
+        repair: "put a valid certificate in ssl.keystore.location",
     }
     .of(ProblemKind::CertificateInvalid, facts.len());
     Some(problem)

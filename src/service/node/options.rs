@@ -123,7 +123,7 @@ pub fn etcd_servers(config: &Arc<Config>, endpoints: &[String]) -> ConnectionOpt
     }
 }
 
-/// The embedded store if it is configured, and how to reach the configured etcd. The state directory exists.
+/// The embedded etcd if it is configured, and how to reach the configured etcd. The state directory exists.
 pub async fn start_etcd(
     config: &Arc<Config>,
     clock: &Clock,

@@ -11,7 +11,7 @@ pub enum TierError {
     /// A call failed or took too long. A change may still be applied.
     #[error("{0}")]
     Store(String),
-    #[error("the store does not delete objects: {0}")]
+    #[error("the object store does not delete objects: {0}")]
     NotDeleted(String),
     #[error("the object {0} is no longer intact in the bucket, so its records stay on the disks")]
     Vanished(String),
@@ -65,7 +65,7 @@ impl TierError {
                 "bring it back from a copy, or move it out of the bucket so that the manifest before it applies"
             }
             Self::Store(_) | Self::NotMarked | Self::ManifestUnknown | Self::ReadOnly | Self::Vanished(_) => {
-                "check the store and the settings remote.storage.* with `ketcd doctor`"
+                "check the object store and the settings remote.storage.* with `ketcd doctor`"
             }
             Self::WrongBucket(_) => {
                 "after a take-over, stop this cluster. Otherwise correct remote.storage.url. If the bucket is permanently lost, create that \

@@ -69,7 +69,7 @@ impl Tier {
         let tier = Arc::clone(self);
         let download = async move {
             let found = tokio::time::timeout(SNAPSHOT_WITHIN, tier.download_snapshot(at)).await;
-            found.unwrap_or_else(|_| Err(TierError::Store("the store does not respond".to_owned())))
+            found.unwrap_or_else(|_| Err(TierError::Store("the object store does not respond".to_owned())))
         };
         self.storage.run(download).await.unwrap_or_else(|cause| {
             warn!(folder = self.prefix, %at, %cause, "a log begins without the state of its producers");

@@ -272,7 +272,7 @@ impl Store {
         events::REMOTE_REQUESTS.count();
         let outcome = match called.await {
             Ok(outcome) => outcome,
-            Err(_) => Err(TierError::Store(format!("the store did not respond within {limit:?}"))),
+            Err(_) => Err(TierError::Store(format!("the object store did not respond within {limit:?}"))),
         };
         if outcome.is_err() {
             events::REMOTE_ERRORS.count();

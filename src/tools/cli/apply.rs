@@ -34,7 +34,7 @@ pub struct ApplyArgs {
     /// Only print the changes, and ask the cluster whether it would refuse one
     #[arg(long)]
     dry_run: bool,
-    /// Delete resources that this owner has created or taken over and that no owner's files list any more (only ketcd)
+    /// Delete the resources of this owner that no owner's files list any more; Apache Kafka does not support this
     #[arg(long)]
     prune: bool,
     /// Name of the owner of these files, for --prune

@@ -13,7 +13,7 @@ const FIRST_SCREEN: &str = "\
 {name} {version}: a Kafka broker whose cluster metadata lives in etcd
 Usage: {usage}
 Run a broker
-  dev      one broker with its own metadata store and a web UI, for development
+  dev      one broker with an embedded etcd and a web UI, for development
   broker   a broker of a cluster
 Use a cluster of ketcd or Apache Kafka
   topic    create, list, describe, alter, delete, reassign, produce, consume
@@ -28,7 +28,7 @@ Inspect
   config   keys: list, explain, check, show; of a cluster: describe, set, unset
   log      segment files: dump, verify, repair
   meta     metadata in etcd: get, watch, copy, backup, restore
-  adopt, export-kraft   take over the data of a stopped Kafka cluster, and back
+  adopt, export-kraft   move a stopped Kafka cluster's data to ketcd, and back
   why      leader and ISR of a partition, and why they changed last
   version, man, completions   build of this program, manual pages, bash/zsh/fish
 Options: -h, --help (with a command: its options and examples); -V, --version
@@ -58,7 +58,7 @@ pub struct Cli {
 commands! {
     /// The commands.
     Command(web_ui: run::WebUi) {
-        /// Run one broker with its own metadata store, for development
+        /// Run one broker with an embedded etcd, for development
         Dev(run::dev::DevArgs) => run::dev::run [web_ui],
         /// Run a broker of a cluster
         Broker(run::BrokerArgs) => run::broker [web_ui],
@@ -89,7 +89,7 @@ commands! {
         /// Measure the throughput and latency of a broker
         #[command(subcommand)]
         Perf(perf::PerfCommand) => perf::PerfCommand::run,
-        /// Find out why a client cannot use its cluster, and which key to change
+        /// Find out why a client cannot use its cluster, and which setting to change
         Doctor(doctor::DoctorArgs) => doctor::run,
         /// List, explain, check and show configuration keys
         #[command(subcommand)]
@@ -100,7 +100,7 @@ commands! {
         /// Print, copy, back up and restore the metadata in etcd
         #[command(subcommand)]
         Meta(meta::MetaCommand) => meta::MetaCommand::run,
-        /// Take over the data of a stopped Apache Kafka or ketcd cluster
+        /// Adopt the logs and the metadata of a stopped Apache Kafka or ketcd cluster
         Adopt(adopt::AdoptArgs) => adopt::run,
         /// Prepare the data directories of a stopped cluster for Apache Kafka
         ExportKraft(adopt::export::ExportArgs) => adopt::export::run,

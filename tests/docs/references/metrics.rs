@@ -79,5 +79,5 @@ fn each_metric_is_listed() {
     assert!(metrics.len() > 100, "{}", metrics.len());
 
     let titles = ["metric", "type", "meaning", "also exported as"];
-    assert_generated("docs/monitoring.md", "metrics", &table(titles, metrics.values().map(Metric::row)));
+    assert_generated("docs/metrics.md", "metrics", &table(titles, metrics.values().map(Metric::row)));
 }

@@ -6,6 +6,7 @@ mod metrics;
 mod settings;
 
 use harness::client::connect;
+use harness::manual::Page;
 use harness::{Broker, block_on, repository};
 use ketcd::client::messages::ApiVersionsRequest;
 use ketcd::client::reports::{ProblemKind, Severity};
@@ -23,6 +24,10 @@ fn read(path: &str) -> String {
 /// Compares the part `name` of a page with what the code says.
 #[track_caller]
 fn assert_generated(page: &str, name: &str, generated: &str) {
+    // Several tests write parts of the same page.
+    static PAGES: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
+    let _alone = PAGES.lock();
+
     let text = read(page);
     let mark = format!("<!-- generated from the code: {name} -->");
     let (before, rest) = text.split_once(&mark).unwrap_or_else(|| panic!("{page} lacks {mark}"));
@@ -58,14 +63,20 @@ fn plain(text: &str) -> String {
     parts.collect::<Vec<_>>().join("`")
 }
 
+/// Turns `docs/PAGE#HEADING` into a link with the title of that section, for a page in `docs/`.
+fn link_to_section(target: &str) -> String {
+    let (page, heading) = target.split_once('#').unwrap();
+    let headings = Page::read(page).headings;
+    let title = headings.get(heading).unwrap_or_else(|| panic!("there is no {target}"));
+    format!("[{title}]({})", target.trim_start_matches("docs/"))
+}
+
 fn health_table(severity: Severity) -> String {
     let variants = variants(&read(REPORTS), "ProblemKind");
     assert_eq!(variants.len(), ProblemKind::ALL.len());
 
     let row = |(variant, kind): (&Commented, ProblemKind)| {
-        let (meaning, repair) =
-            variant.comment.split_once(" Repair: ").unwrap_or_else(|| panic!("{kind} has no repair"));
-        [format!("`{kind}`"), meaning.to_owned(), repair.to_owned()]
+        [format!("`{kind}`"), variant.comment.clone(), link_to_section(kind.repair())]
     };
     let kinds = variants.iter().zip(ProblemKind::ALL).filter(|(_, kind)| kind.severity() == severity);
     let mut rows: Vec<_> = kinds.map(row).collect();

@@ -2,12 +2,13 @@
 //!
 //! | to | use |
 //! |---|---|
-//! | run a broker, an etcd, or both as a cluster | [`Broker`], [`Etcd`], [`Cluster`]; [`store`] for the embedded store and etcd alike |
+//! | run a broker, an etcd, or both as a cluster | [`Broker`], [`Etcd`], [`Cluster`]; [`store`] for the embedded etcd and etcd alike |
 //! | give brokers an S3 server with faults | [`Bucket`] |
 //! | run a command of ketcd, or another program | [`program`], [`Process`], [`Java`] |
 //! | send requests | [`client`]; [`load`] for many clients whose results are checked |
 //! | break links between servers | [`network`]; [`links`] under the load of clients with default settings |
 //! | give a broker little memory, a slow disk or a cold cache | [`ControlGroup`], [`slow_volume`], [`page_cache`] |
+//! | follow a page of the manual | [`manual`] |
 //! | wait | [`eventually`], with the one [`TIMEOUT`] |
 //! | share the machine with other tests | [`Ports`], [`Weight`], [`directory`] |
 //! | measure | [`measure`]; [`logs`] without a broker |
@@ -32,6 +33,7 @@ mod java;
 pub mod links;
 pub mod load;
 pub mod logs;
+pub mod manual;
 pub mod measure;
 pub mod name_servers;
 pub mod namespaces;

@@ -1,4 +1,4 @@
-//! The embedded store or a real etcd, for tests that must pass on both.
+//! The embedded etcd or a real etcd, for tests that must pass on both.
 
 use std::path::Path;
 use std::time::Duration;
@@ -64,7 +64,7 @@ impl Server {
         }
     }
 
-    /// Stops the server at once, if it runs. The embedded store closes its connections.
+    /// Stops the server at once, if it runs. The embedded etcd closes its connections.
     pub async fn kill(&mut self) {
         match self {
             Self::Embedded { store, .. } => {
@@ -99,7 +99,7 @@ impl Server {
     }
 }
 
-/// An embedded store in `folder` on this port. It is only ever shut down, so it needs no syncs.
+/// An embedded etcd in `folder` on this port. It is only ever shut down, so it needs no syncs.
 pub fn embedded_options(folder: &Path, port: u16) -> EmbeddedOptions {
     let path = Some(folder.join("store"));
     let listen = ([127, 0, 0, 1], port).into();

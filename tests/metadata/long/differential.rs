@@ -1,4 +1,4 @@
-//! Compares the embedded store with a real server: the same random requests must get the same answers, word for word.
+//! Compares the embedded etcd with a real server: the same random requests must get the same answers, word for word.
 //!
 //! `KETCD_SEED=<number>` runs one seed; a failure message contains its seed.
 

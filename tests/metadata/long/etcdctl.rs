@@ -1,4 +1,4 @@
-//! etcd's command-line client with the embedded store.
+//! etcd's command-line client with the embedded etcd.
 
 use std::path::PathBuf;
 

@@ -18,7 +18,7 @@ async fn writes_with_acks_0_and_1_go_on_while_all_replicas_run() {
     brokers.etcd.kill();
     let leader = brokers.node(1);
     eventually("the lease ends", async || {
-        leader.admin("/readyz?verbose").1.contains("longer than this broker's session")
+        leader.admin("/readyz?verbose").1.contains("longer than this broker's lease")
     })
     .await;
     eventually("acks=1 succeeds", async || write().await == 0).await;

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 const RANGE: Range<u32> = 11_000..32_600;
 /// `ketcd dev --nodes 3` uses three ports in a row.
 const PORTS_PER_ROW: u32 = 4;
-/// A broker's admin port is 100 above its port for clients, and the port of its embedded store 200.
+/// A broker's admin port is 100 above its port for clients, and the port of its embedded etcd 200.
 const PORT_OFFSETS: [u32; 3] = [0, 100, 200];
 /// The rows that fit below the first admin port.
 const ROWS_PER_BAND: u32 = 100 / PORTS_PER_ROW;

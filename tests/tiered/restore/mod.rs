@@ -388,7 +388,11 @@ fn brokers_that_kept_their_disks_lose_nothing_in_a_restore() {
         assert!(tiered.cluster.stop(1).success());
         let data = tiered.cluster.data_of(1).display().to_string();
         let preview = restore_from(tiered, &data, "--cluster ketcd --replace");
-        assert_prints(&preview, 0, &["While a broker is offline", "until the store responds", "add --yes."]);
+        assert_prints(
+            &preview,
+            0,
+            &["While a broker is offline", "until the object store responds", "add --yes."],
+        );
 
         tiered.cluster.etcd.kill();
         tiered.cluster.etcd.restart_empty().await;

@@ -1,4 +1,4 @@
-//! A broker whose disk and embedded store go back to a snapshot together, while its bucket stays.
+//! A broker whose disk and embedded etcd go back to a snapshot together, while its bucket stays.
 
 use std::path::PathBuf;
 

@@ -147,7 +147,7 @@ spec:
             secretName: {{ . }}
         - name: users
           secret:
-            secretName: {{ required "security.usersSecret: see docs/security.md" $.Values.security.usersSecret }}
+            secretName: {{ required "security.usersSecret: see docs/kubernetes.md#create-the-secrets" $.Values.security.usersSecret }}
         {{- end }}
       {{- end }}
   # Data outlives the StatefulSet and a scale-down: what can be lost is deleted by hand.

@@ -1,4 +1,4 @@
-# TLS, authentication and ACLs on all listeners. docs/security.md makes the two secrets. The connection to etcd needs TLS too. List this
+# TLS, authentication and ACLs on all listeners. docs/kubernetes.md#create-the-secrets makes the two secrets. The connection to etcd needs TLS too. List this
 # after the other components: the PodMonitor of `monitoring` gets the token for metrics only if it exists before.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component

@@ -66,7 +66,7 @@ spec:
   replicas: 3
   podManagementPolicy: Parallel
   # The image of `join` changes with that of the brokers, and a mistake in it must not reach etcd. So no change of the template reaches a
-  # member, not even one whose pod is deleted. docs/kubernetes.md says how to update them.
+  # member, not even one whose pod is deleted. docs/etcd.md#change-or-restart-the-members says how to update them.
   updateStrategy:
     type: RollingUpdate
     rollingUpdate:

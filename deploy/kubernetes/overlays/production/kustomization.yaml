@@ -1,7 +1,7 @@
 # Three brokers in three zones, with TLS, authentication and ACLs, and with an etcd that you run already, over TLS. Before:
 #   kubectl create namespace ketcd
 #   kubectl -n ketcd create secret generic ketcd-etcd-tls --from-file=ca.crt --from-file=tls.crt --from-file=tls.key
-#   the secrets ketcd-tls and ketcd-users: see docs/security.md
+#   the secrets ketcd-tls and ketcd-users: see docs/kubernetes.md#create-the-secrets
 # Then set the addresses of your etcd below. It must not be the one of the Kubernetes control plane.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization

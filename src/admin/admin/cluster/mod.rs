@@ -25,6 +25,8 @@ pub struct Report {
     pub warnings: Vec<String>,
     /// The warnings by broker, with their kinds.
     pub broker_warnings: Vec<BrokerProblem>,
+    /// The sections of the manual that say how to repair the problems and the warnings.
+    pub repairs: Vec<&'static str>,
     pub brokers: Vec<Broker>,
     pub topics: usize,
     pub partitions: usize,
@@ -107,6 +109,7 @@ pub fn report(seen: ClusterSnapshot) -> Report {
         problems.push(message.to_string());
     }
 
+    let repairs = repairs(&seen, &brokers, !leaderless.is_empty(), !few.is_empty() || !behind.is_empty());
     Report {
         cluster_id: metadata.cluster_id.as_ref().map(|id| id.to_string()),
         controller: Some(metadata.controller_id.0).filter(|id| *id >= 0),
@@ -121,7 +124,39 @@ pub fn report(seen: ClusterSnapshot) -> Report {
         broker_problems: seen.problems,
         warnings: warnings(&seen.warnings),
         broker_warnings: seen.warnings,
+        repairs,
     }
+}
+
+/// Names each section once. Causes, such as a disk, come before their consequences for partitions.
+fn repairs(
+    seen: &ClusterSnapshot,
+    brokers: &[Broker],
+    lacks_leaders: bool,
+    lacks_replicas: bool,
+) -> Vec<&'static str> {
+    let reported = seen.problems.iter().chain(&seen.warnings);
+    let of_brokers =
+        reported.filter_map(|problem| ProblemKind::named(&problem.kind)).map(ProblemKind::repair);
+
+    let has_broker = |state| brokers.iter().any(|broker| broker.state == state);
+    let of_cluster = [
+        (seen.metadata.controller_id.0 < 0, "docs/failures.md#there-is-no-controller"),
+        (has_broker("away"), "docs/failures.md#a-broker-is-offline"),
+        (has_broker("fenced"), "docs/failures.md#a-broker-is-fenced"),
+        (has_broker("unreachable"), "docs/failures.md#a-client-cannot-connect"),
+        (lacks_leaders, "docs/failures.md#a-partition-has-no-leader"),
+        (lacks_replicas, "docs/failures.md#partitions-are-under-replicated"),
+    ];
+    let of_cluster = of_cluster.into_iter().filter_map(|(applies, section)| applies.then_some(section));
+
+    let mut sections = Vec::new();
+    for section in of_brokers.chain(of_cluster) {
+        if !sections.contains(&section) {
+            sections.push(section);
+        }
+    }
+    sections
 }
 
 fn of_partitions(names: &[String], state: &str, consequence: &str) -> Option<String> {
@@ -180,7 +215,7 @@ fn offline_problem(seen: &ClusterSnapshot, broker: &Broker) -> Option<String> {
     let message = Message {
         fact: &format!("broker {id} is offline: {known}"),
         consequence: if broker.replicas == 0 {
-            "the cluster waits for it"
+            "the cluster still expects it to return"
         } else {
             "its replicas are out of sync"
         },

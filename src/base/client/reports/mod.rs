@@ -3,6 +3,7 @@
 //! All but [`TIERS`] and [`WHY`] are entries of a broker, and all but [`PROBLEMS`] are returned only if they are requested by name.
 
 mod problems;
+mod repairs;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;

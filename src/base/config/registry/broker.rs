@@ -26,12 +26,12 @@ keys! {
     pub struct BrokerConfig {
         ["Node"]
         /// Id of this broker. {ordinal} is replaced by the pod's number in its StatefulSet, {100+ordinal} by the same plus 100. Unset: the id
-        /// stored in the data directory, else a free one from 1001 on.
+        /// stored in the log directory, or else the next free id from 1001 on.
         node_id: Option<BrokerId> = "node.id (int >=0 high see=etcd.endpoints)", set_later;
         /// Rack or zone of this broker. Replicas are spread over racks, and consumers can read from the nearest one. {zone} is replaced: see
         /// advertised.listeners.
         rack: Option<String> = "broker.rack (string)";
-        /// The machine of this broker, if it may run other brokers too. After racks, replicas are spread over nodes. {node_name} is replaced:
+        /// Name of the machine of this broker, for machines that run several brokers. Replicas are spread over racks first, and then over machines. {node_name} is replaced:
         /// see advertised.listeners. Unset: the variable NODE_NAME in a pod of a StatefulSet, else none.
         node: Option<String> = "broker.node (string ketcd see=broker.rack)";
         /// Keep data and metadata in memory or in a temporary directory, which is removed at the end.
@@ -62,8 +62,7 @@ keys! {
         /// Let each listener on 127.0.0.1 also listen on ::1, because localhost may mean both addresses. For ACLs and quotas, a client on
         /// ::1 then has the address 127.0.0.1.
         listeners_loopback_ipv6: bool = "listeners.loopback.ipv6 = false (boolean ketcd see=listeners)";
-        /// Listeners to whose advertised addresses the broker connects after its start. It reports a problem while the connection is refused, as
-        /// at a node port without a Service.
+        /// Names of listeners whose advertised addresses the broker checks by connecting to them. It reports a problem while such a connection is refused, for example at a node port that has no Service.
         checked_listeners: Vec<String> = "advertised.listeners.checked (list ketcd see=advertised.listeners)";
         /// How this broker connects to other brokers.
         between_brokers: ClientSettings;
@@ -107,9 +106,9 @@ keys! {
         max_broker_partitions: usize = "max.broker.partitions = 200000 (int >=1 ketcd)";
 
         ["Logs"]
-        /// Data directories. Partitions are spread over them.
+        /// The directories in which the broker stores its logs. Partitions are spread over them.
         log_dirs: Vec<PathBuf> = "log.dirs (list not-empty high see=log.dir)", set_later;
-        /// Use data directories that were written by a pod with another name, after a StatefulSet was renamed or volumes were moved.
+        /// Use log directories that were written by a pod with another name, after a StatefulSet was renamed or volumes were moved.
         /// Afterwards they belong to this pod.
         accept_moved: bool = "log.dirs.accept.moved = false (boolean ketcd see=log.dirs,node.id)";
         /// Interval between checks for segments to delete.
@@ -141,8 +140,7 @@ keys! {
         /// Users to create when the broker starts, if they do not exist: NAME=PASSWORD, separated by commas or line ends. The text can be in a
         /// file: ${file:PATH}.
         initial_users: Vec<(String, Secret)> = "scram.initial.users (password ketcd)", set_later;
-        /// Give the passwords of scram.initial.users also to users that exist: at each start, and when their files change. The broker then also
-        /// follows its own password in sasl.jaas.config.
+        /// Also set the passwords of scram.initial.users for users that exist already: at each start, and whenever a password file changes. The broker then also reloads its own password in sasl.jaas.config.
         updates_initial_users: bool = "scram.initial.users.update = false (boolean ketcd see=scram.initial.users)";
 
         /// Secret key that signs delegation tokens, the same on all brokers. Unset: clients cannot create tokens.
@@ -165,7 +163,7 @@ keys! {
         /// Token that clients of the admin port send as Authorization: Bearer TOKEN. It is required if it is set, or if admin.listen is not
         /// on loopback and Kafka clients authenticate. Health probes work without it, but then return only ok or failed.
         admin_token: Option<Secret> = "admin.token (password ketcd see=admin.listen,admin.tls)";
-        /// Token for /metrics alone, for Prometheus. If it is set, /metrics needs it or admin.token.
+        /// Token that gives access to /metrics and to nothing else, for Prometheus. If it is set, a request for /metrics must have this token or admin.token.
         admin_metrics_token: Option<Secret> = "admin.metrics.token (password ketcd see=admin.token)";
         /// Serve the admin port over TLS, with the certificate of ssl.keystore.location.
         admin_tls: bool = "admin.tls = false (boolean ketcd see=admin.token)";
@@ -215,14 +213,14 @@ keys! {
     #[derive(Debug, Clone, PartialEq, Eq)]
     pub struct EtcdConfig {
         ["Cluster and etcd"]
-        /// Addresses of the etcd servers that store the cluster's metadata. embedded: a store inside this process.
+        /// Addresses of the etcd servers that store the cluster's metadata. embedded: an etcd inside this process, for a single broker.
         endpoints: EtcdEndpoints = "etcd.endpoints (list not-empty high ketcd see=etcd.prefix,etcd.embedded.listen)",
             |_| EtcdEndpoints::Servers(Vec::new());
         /// Prefix of the cluster's keys in etcd. Unset: /ketcd/ and cluster.name.
         prefix: String = "etcd.prefix (string ketcd see=cluster.name)", set_later;
         /// User name for etcd. Unset: no authentication.
         credentials: Option<(String, String)> = "etcd.user (string ketcd)", set_later;
-        /// For an etcd of this cluster alone. If it has no authentication and no other broker is registered, the broker creates etcd.user and
+        /// Use it only if no other program uses the etcd. If etcd has no authentication and no other broker is registered, the broker creates etcd.user and
         /// root, both with etcd.password and the role root, and enables authentication. Until then it works without authentication. The password
         /// may be sent without TLS.
         creates_login: bool = "etcd.login.create = false (boolean ketcd see=etcd.user,etcd.password)";
@@ -230,10 +228,9 @@ keys! {
         tls_ca: Option<PathBuf> = "etcd.tls.ca (string ketcd)";
         /// PEM file with the client certificate of this broker for etcd.
         tls_identity: Option<(PathBuf, PathBuf)> = "etcd.tls.cert (string ketcd see=etcd.tls.key)", set_later;
-        /// A broker counts as failed if etcd does not hear from it for this long, and a log directory if its disk does not respond.
+        /// Time to live of the broker's lease: a broker counts as failed if etcd does not hear from it for this long. A log directory counts as failed if its disk does not respond for this long.
         session_ttl: Duration = "etcd.session.ttl = 9000 (int 2000..300000 ms high ketcd)";
-        /// Maximum wait for one response of etcd. While etcd responds slowly, a broker waits up to five times as long. A longer one delays
-        /// the change to another member when one hangs.
+        /// Maximum wait for one response of etcd. While etcd responds slowly, a broker waits up to five times as long. With a longer timeout, the broker needs longer to switch to another member when a member hangs.
         request_timeout: Duration = "etcd.request.timeout = 2000 (int 500..300000 ms ketcd)";
         /// Maximum time that a broker waits for etcd when it starts. Then it exits. Negative: no limit, for pods on Kubernetes.
         start_timeout: Duration = "initial.broker.registration.timeout.ms = 60000 (int)",
@@ -245,7 +242,7 @@ keys! {
         accept_rollback: bool = "etcd.accept.rollback = false (boolean ketcd)";
         /// Allow an etcd that also serves a Kubernetes control plane. Both then share its quota and latency.
         allow_kubernetes: bool = "etcd.allow.kubernetes = false (boolean ketcd)";
-        /// No other program uses the etcd servers. The controller then deletes (compacts) revisions older than five minutes.
+        /// Set it to true if no other program uses the etcd servers. The controller then deletes (compacts) revisions older than five minutes.
         dedicated: bool = "etcd.dedicated = false (boolean ketcd)";
     }
 }

@@ -11,13 +11,13 @@ keys! {
     #[derive(Debug, Clone, PartialEq, Eq)]
     pub struct ReplicationConfig {
         ["Replication"]
-        /// Number of threads that replicate, and of their connections to each leader. Replicas that are far behind have as many again.
+        /// Number of threads that replicate, and of their connections to each leader. The same number of additional threads copies replicas that are far behind.
 /// If it is not set: half of data.threads, from 1 to 8.
         fetchers: usize = "num.replica.fetchers = 1 (int >=1 high)";
         /// A follower that has not caught up with the leader for this long leaves the ISR.
         lag_max: Duration = "replica.lag.time.max.ms = 30000 (long high)";
         /// The link to another broker is broken if its host responds to no packet for this long. A leader then removes that follower from
-        /// the ISR, or hands over if too few followers remain. 0: only replica.lag.time.max.ms applies, and health still names the link.
+        /// the ISR, or hands over if too few followers remain. 0: only replica.lag.time.max.ms applies, but `ketcd cluster health` still reports the link.
         link_timeout: Duration = "broker.link.timeout.ms = 1500 (int >=0 ketcd see=replica.lag.time.max.ms)";
         /// Minimum size of a follower's fetch response. With less data, the leader waits up to replica.fetch.wait.max.ms.
         fetch_min_bytes: i32 = "replica.fetch.min.bytes = 1 (int high)";
@@ -64,8 +64,7 @@ keys! {
         ["Adding and removing brokers"]
         /// Move replicas until the brokers are balanced. `ketcd cluster rebalance` sets this value; the controller then deletes it.
         asked: bool = "ketcd.rebalance = false (boolean cluster-wide ketcd see=auto.replica.rebalance.enable,max.moving.partitions)";
-        /// The controller sets this value while it rebalances because brokers have joined. Unlike ketcd.rebalance, that moves no replica only
-        /// because it shares a node (broker.node).
+        /// The controller sets this value while it rebalances because brokers have joined. Unlike ketcd.rebalance, such a rebalance does not separate replicas that share a machine (broker.node).
         automatic: bool = "ketcd.rebalance.automatic = false (boolean cluster-wide ketcd see=auto.replica.rebalance.enable)";
         /// Rebalance automatically after brokers have joined, as soon as no broker has joined or left for 30 seconds.
         on_join: bool = "auto.replica.rebalance.enable = false \

@@ -81,11 +81,11 @@ keys! {
         retention_ms: Option<Millis> =
             "retention.ms = 604800000 (long >=-1 from=log.retention.ms,log.retention.minutes,log.retention.hours)",
             |ms| ms.unless(|ms| ms < 0);
-        /// Copy closed segments to the store of remote.storage.url, so that local.retention.ms and local.retention.bytes can free the disks.
+        /// Copy closed segments to the bucket of remote.storage.url, so that local.retention.ms and local.retention.bytes can free the disks.
         remote_storage_enable: bool = "remote.storage.enable = false (boolean see=remote.storage.url,local.retention.ms)";
-        /// Copy no more segments to the store. Those that are there stay readable until they expire.
+        /// Copy no more segments to the bucket. Those that are there stay readable until they expire.
         remote_copy_disable: bool = "remote.log.copy.disable = false (boolean see=remote.storage.enable)";
-        /// Allow remote.storage.enable to be turned off, which deletes the topic's records in the store.
+        /// Allow remote.storage.enable to be turned off, which deletes the topic's records in the bucket.
         remote_delete_on_disable: bool = "remote.log.delete.on.disable = false (boolean see=remote.storage.enable)";
         /// `local.retention.bytes`, with the total retention for -2. `None`: no limit.
         local_retention_bytes: Option<u64>, |values| local_retention(values, "local.retention.bytes");

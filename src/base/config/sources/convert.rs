@@ -28,7 +28,7 @@ pub fn to_toml(path: &str, text: &str) -> (String, Vec<Problem>) {
     }
     if !entries.iter().any(|entry| entry.name == "etcd.endpoints") {
         toml.push_str(
-            "# A broker also needs its etcd servers; \"embedded\" is a store inside of a single broker.\n",
+            "# A broker also needs its etcd servers; \"embedded\" is an etcd inside of a single broker.\n",
         );
         toml.push_str("#etcd.endpoints = [\"http://etcd-0:2379\"]\n\n");
     }

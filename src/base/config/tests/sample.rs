@@ -37,7 +37,7 @@ fn ketcd_toml() -> String {
 /// `config/dev.toml`: what `ketcd dev` sets over the defaults.
 fn dev_toml() -> String {
     let mut text = String::from(
-        "# What `ketcd dev` sets instead of the defaults in config/ketcd.toml: one node with an embedded metadata store.\n\
+        "# What `ketcd dev` sets instead of the defaults in config/ketcd.toml: one node with an embedded etcd.\n\
          # `ketcd broker --config config/dev.toml` does the same. Generated from src/base/config/sources/origin.rs.\n\n",
     );
     for (name, value) in Mode::Dev.bundle() {

@@ -74,7 +74,7 @@ pub(super) async fn read(channel: Channel, token: Option<HeaderValue>) -> Result
 /// Waits until the member serves a read, or refuses it to this user.
 pub(super) async fn responds(channel: Channel, token: Option<HeaderValue>) -> Result<(), CallError> {
     match read(channel, token).await {
-        // The embedded store calls a missing token invalid.
+        // The embedded etcd calls a missing token invalid.
         Err(error @ CallError::Transient { .. }) if !error.needs_login() => Err(error),
         _ => Ok(()),
     }

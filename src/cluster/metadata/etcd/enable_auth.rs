@@ -35,7 +35,7 @@ impl Connector {
         }
         if registered > 0 {
             warn!(
-                "etcd has no authentication, and other brokers use it: enable it when all have the password, as docs/kubernetes.md says"
+                "etcd has no authentication, and other brokers use it: enable it when all have the password, as docs/etcd.md#enable-authentication-later says"
             );
             return Ok(());
         }

@@ -71,7 +71,7 @@ pub(in crate::metadata) async fn run(
             found.members.outdated_endpoints = outdated_endpoints;
             weak_checks = if weak.is_empty() { 0 } else { weak_checks + 1 };
             if weak_checks == WEAK_CHECKS {
-                warn!(members = weak.join("; "), "etcd has fewer members to lose");
+                warn!(members = weak.join("; "), "one more failure of a member may stop etcd");
             }
             if weak_checks >= WEAK_CHECKS {
                 found.members.weak = weak;

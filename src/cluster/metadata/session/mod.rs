@@ -187,7 +187,7 @@ impl Session {
     /// Gives up the registration `epoch`, if it is the current one (rule L17).
     pub fn resign(&self, epoch: BrokerEpoch, why: &str) {
         if self.epoch() == epoch && self.lost_epoch.swap(epoch.get(), Ordering::AcqRel) != epoch.get() {
-            warn!(broker_epoch = %epoch, why, "this broker gives up its session, so that others take over");
+            warn!(broker_epoch = %epoch, why, "this broker revokes its lease, so that others take over");
             self.wake.notify_one();
         }
     }

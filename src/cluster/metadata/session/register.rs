@@ -316,7 +316,7 @@ impl Registrar {
     async fn end_or_await_holder(&self, id: BrokerId, holder: &Stored) -> Result<(), MetadataError> {
         let live = Record::<BrokerImage>::decode(&holder.value).map(|record| record.value).ok();
         let now = self.session.registration.lock().clone();
-        // The embedded store has ended with the last process, and only one process can open it.
+        // The embedded etcd has ended with the last process, and only one process can open it.
         let has_ended = self.options.runs_embedded_store && self.session.broker().is_none();
         if has_ended
             || live

@@ -108,7 +108,7 @@ impl StillNeeded {
         Message {
             fact: &format!("it was asked to stop, but {}", self.cause),
             consequence: &format!("it waits at most {} s", limit.as_secs()),
-            repair: "bring back what it waits for, or send a second signal to stop it at once",
+            repair: "start the broker or the etcd that it waits for, or send a second signal to stop it at once",
         }
         .of(ProblemKind::Draining, self.partitions)
     }

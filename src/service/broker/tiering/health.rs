@@ -218,7 +218,7 @@ fn behind(cx: &BrokerContext, led: &[Led]) -> Option<Problem> {
     let problem = Message {
         fact: &format!("the copying of {partitions} to the bucket is behind{}", oldest_uncopied(cx, behind.iter().copied())),
         consequence: "the disks fill, and a restore would lack more records",
-        repair: "look for a slow store, a low remote.log.manager.copy.max.bytes.per.second, replicas that are not in sync, or a \
+        repair: "look for a slow object store, a low remote.log.manager.copy.max.bytes.per.second, replicas that are not in sync, or a \
                  transaction that stays open",
     }
     .of(ProblemKind::RemoteCopyBehind, behind.len());

@@ -31,7 +31,9 @@ fn report_coordinator(scrape: &mut Scrape<'_>, prefix: &str, coordinator: &dyn A
     let topic = coordinator.options().topic.name;
     let by_state =
         [([("state", "active")], loaded as f64), ([("state", "loading")], (shards - loaded) as f64)];
-    let help = format!("Partitions of {topic} led here ({name}-coordinator-metrics,name=num-partitions)");
+    let help = format!(
+        "Partitions of {topic} that this broker leads ({name}-coordinator-metrics,name=num-partitions)"
+    );
     scrape.gauge(&format!("{prefix}_partitions"), &help, by_state);
     let mut count = |what: &str, help: String, value: f64| {
         scrape.counter(&format!("{prefix}_{what}"), &help, [([], value)]);
@@ -48,8 +50,9 @@ fn report_coordinator(scrape: &mut Scrape<'_>, prefix: &str, coordinator: &dyn A
         format!("Records and batches of {topic} that could not be read"),
         totals.broken as f64,
     );
-    let help =
-        format!("Partitions whose {name}s were loaded again after a failed append: 0 on a healthy disk");
+    let help = format!(
+        "Times that the {name} coordinator had to load a partition again because an append failed; always 0 on a healthy disk"
+    );
     count("drops", help, totals.dropped as f64);
     let help = format!(
         "The longest load of a partition of {topic} ({name}-coordinator-metrics,name=partition-load-time-max)"
@@ -77,7 +80,7 @@ fn report_offsets(scrape: &mut Scrape<'_>, numbers: &GroupMetrics) {
         gauge ketcd_group_end_offset each each(|one| Some(one.range?.end));
         /// Log start offset of the partitions that a group reads
         gauge ketcd_group_start_offset each each(|one| Some(one.range?.start));
-        /// 1 if there are more committed offsets than are reported
+        /// 1 if the groups have so many committed offsets that some have no series of their own
         gauge ketcd_group_offsets_cut = u8::from(numbers.cut);
     }
 }

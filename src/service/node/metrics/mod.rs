@@ -40,7 +40,7 @@ pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
     tiers::write(scrape, broker);
     topics::write(scrape, broker);
     report! { scrape =>
-        /// Calls on data threads that could have waited for a disk: anything but 0 is a defect
+        /// System calls that could have made a data thread wait for a disk; any value but 0 is a bug in ketcd
         counter ketcd_sys_blocked_calls = crate::sys::blocked_calls();
     }
 }
@@ -74,11 +74,11 @@ fn report_directories(scrape: &mut Scrape<'_>, broker: &Broker) {
     report! { scrape =>
         /// Log directories that failed (kafka.log:type=LogManager,name=OfflineLogDirectoryCount)
         gauge ketcd_log_offline_directories = directories.iter().filter(|one| one.failed.is_some()).count();
-        /// Logs whose topic is not in etcd
+        /// Strays: logs that this broker keeps but does not serve
         gauge ketcd_log_strays = strays.len();
-        /// Bytes of logs whose topic is not in etcd
+        /// Bytes of this broker's strays
         gauge ketcd_log_strays_bytes = strays.iter().map(|stray| stray.size_bytes).sum::<u64>();
-        /// Partitions with damaged records here, which are not served
+        /// Partitions in which this broker has corrupt records, which it does not serve
         gauge ketcd_log_damaged_partitions = broker.cx.log_dirs.damaged().len();
         /// Logs that are left to recover after an unclean stop (kafka.log:type=LogManager,name=remainingLogsToRecover)
         gauge ketcd_log_remaining_logs_to_recover = broker.cx.recovering_logs.remaining().len();
@@ -97,17 +97,17 @@ fn report_metadata(scrape: &mut Scrape<'_>, broker: &Broker) {
         gauge ketcd_metadata_outage_current_seconds = session.outage.unwrap_or_default().as_secs_f64();
         /// Replicas whose log has a newer leader epoch than a restored etcd
         gauge ketcd_metadata_rolled_back_replicas = broker.reports.rolled_back_replicas();
-        /// 1 while the lease has expired: other brokers may take over from this one
+        /// 1 while this broker is fenced: its lease has ended, so other brokers may lead its partitions
         gauge ketcd_metadata_fenced = u8::from(session.fenced);
-        /// Time without etcd since the start
+        /// Total time for which this broker could not reach etcd since it started
         counter ketcd_metadata_outage_seconds = counters.outage_ms as f64 / 1000.0;
-        /// etcd revision of the image that is served
+        /// The etcd revision of the metadata that this broker uses
         gauge ketcd_metadata_image_revision = broker.image().revision;
         /// 1 if this broker is the controller (kafka.controller:type=KafkaController,name=ActiveControllerCount)
         gauge ketcd_controller_active = u8::from(session.is_controller());
-        /// Full reads of the metadata after the first
+        /// Times that this broker had to read all metadata from etcd again after its start
         counter ketcd_metadata_resyncs = counters.resyncs;
-        /// Entries that a full read found different: 0 with a healthy etcd
+        /// Keys whose value in etcd differed from what the broker had learned from its watch; always 0 with a healthy etcd
         counter ketcd_metadata_divergences = counters.divergences;
     }
 }

@@ -85,12 +85,12 @@ pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
         /// Partitions of the cluster without a leader; 0 unless this broker is the controller
         /// (kafka.controller:type=KafkaController,name=OfflinePartitionsCount)
         gauge ketcd_controller_offline_partitions = numbers.offline * of_cluster;
-        /// Partitions of the cluster led by another than the preferred replica; 0 unless this broker is the controller
+        /// Partitions of the cluster whose leader is not their preferred replica; 0 unless this broker is the controller
         /// (kafka.controller:type=KafkaController,name=PreferredReplicaImbalanceCount)
         gauge ketcd_controller_preferred_replica_imbalance = numbers.not_preferred * of_cluster;
         /// Brokers that are registered (kafka.controller:type=KafkaController,name=ActiveBrokerCount)
         gauge ketcd_controller_live_brokers = image.brokers.len();
-        /// Brokers that are known and not registered (kafka.controller:type=KafkaController,name=FencedBrokerCount)
+        /// Brokers of the cluster that are offline or fenced (kafka.controller:type=KafkaController,name=FencedBrokerCount)
         gauge ketcd_controller_fenced_brokers = fenced;
         /// Other brokers that this broker's failure detector watches over an open connection
         gauge ketcd_replication_watched_brokers = broker.elections.watched_brokers();

@@ -50,11 +50,11 @@ fn report_traffic(scrape: &mut Scrape<'_>, topics: &[Arc<Topic>]) {
     report! { scrape =>
         /// 1 if this broker has too many topics to report each of them
         gauge ketcd_topic_series_cut = u8::from(is_cut);
-        /// Records that producers wrote here, by topic (kafka.server:type=BrokerTopicMetrics,name=MessagesInPerSec)
+        /// Records that producers have written to this broker, by topic (kafka.server:type=BrokerTopicMetrics,name=MessagesInPerSec)
         counter ketcd_topic_produced_records each each(|totals| totals.produced_records);
-        /// Bytes of record batches that producers wrote here, by topic (kafka.server:type=BrokerTopicMetrics,name=BytesInPerSec)
+        /// Bytes of record batches that producers have written to this broker, by topic (kafka.server:type=BrokerTopicMetrics,name=BytesInPerSec)
         counter ketcd_topic_produced_bytes each each(|totals| totals.produced_bytes);
-        /// Bytes of record batches that consumers got here, by topic (kafka.server:type=BrokerTopicMetrics,name=BytesOutPerSec)
+        /// Bytes of record batches that consumers have fetched from this broker, by topic (kafka.server:type=BrokerTopicMetrics,name=BytesOutPerSec)
         counter ketcd_topic_fetched_bytes each each(|totals| totals.fetched_bytes);
     }
 }
@@ -79,9 +79,9 @@ fn report_logs(scrape: &mut Scrape<'_>, held: &[LabelledPartition<'_>]) {
     let each =
         |value: fn(&Partition) -> f64| held.iter().map(move |one| (one.labels(), value(one.partition)));
     report! { scrape =>
-        /// Bytes of a log here (kafka.log:type=Log,name=Size)
+        /// Bytes of a partition's log on this broker (kafka.log:type=Log,name=Size)
         gauge ketcd_partition_size_bytes each each(|one| one.log().size_bytes() as f64);
-        /// Log start offset of a replica; of a tiered topic with the bucket, and 0 unless it leads (kafka.log:type=Log,name=LogStartOffset)
+        /// Log start offset of a replica. For a tiered topic, the leader includes the records in the bucket, and followers report 0 (kafka.log:type=Log,name=LogStartOffset)
         gauge ketcd_partition_start_offset each each(|one| one.start_or_zero().get() as f64);
         /// Log end offset of a replica (kafka.log:type=Log,name=LogEndOffset)
         gauge ketcd_partition_end_offset each each(|one| one.log().log_end_offset().get() as f64);

@@ -156,7 +156,7 @@ impl Leader {
         }
         match image.replica_data(entry) {
             ReplicaData::MaybeLost => return Some("it may have lost data"),
-            ReplicaData::BrokerOffline => return Some("its session has ended"),
+            ReplicaData::BrokerOffline => return Some("its lease has ended"),
             ReplicaData::Intact => {}
         }
         if image.brokers.get(&entry.id).is_some_and(|live| live.stopping) {

@@ -31,16 +31,16 @@ impl fmt::Display for SetupWarning {
             },
             Self::RoleNotAssumed => Message {
                 fact: "role_arn is not assumed, because that needs a web identity token",
-                consequence: "calls to the store lack the permissions of the role",
+                consequence: "requests to the object store lack the permissions of the role",
                 repair: "use keys that have the permissions themselves",
             },
             Self::NoChecksums => Message {
-                fact: "uploads to this kind of store have no checksum",
+                fact: "uploads to this kind of object store have no checksum",
                 consequence: "only TLS protects them on their way",
                 repair: "make sure that the endpoint begins with https://. Nothing else is needed",
             },
             Self::ChecksumsRefused { cause } => Message {
-                fact: &format!("uploads have no checksum, because the store refuses them ({cause})"),
+                fact: &format!("uploads have no checksum, because the object store refuses them ({cause})"),
                 consequence: "only TLS protects them on their way",
                 repair: "make sure that the endpoint begins with https://. Nothing else is needed",
             },

@@ -265,7 +265,9 @@ impl Fence {
         }
         self.check_not_replaced()?;
         if !versions.contains(&version) {
-            return Err(TierError::Store(format!("the store does not list {name} after it was written")));
+            return Err(TierError::Store(format!(
+                "the object store does not list {name} after it was written"
+            )));
         }
         // A folder may have been unmounted in between.
         bucket.check().await?;

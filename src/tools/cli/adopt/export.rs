@@ -140,7 +140,7 @@ fn check_untiered(metadata: &Backup) -> Outcome {
         "Apache Kafka cannot read the bucket of tiered topics: {}",
         words::list(names.iter())
     ))
-    .help("start the brokers, and disable tiering first: \"The way back\" in docs/tiered-storage.md"))
+    .help("start the brokers, and disable tiering first: docs/tiered-storage.md#turn-tiered-storage-off"))
 }
 
 /// Without the other brokers' directories, each broker would begin a cluster of its own.

@@ -39,7 +39,7 @@ impl Etcd {
     fn new(args: &AdoptArgs) -> Outcome<Self> {
         let config = Arc::new(config::load(&args.settings.of_ketcd()).map_err(|errors| refuse(&errors))?);
         let EtcdEndpoints::Servers(endpoints) = &config.broker().etcd.endpoints else {
-            return Err(Error::invalid("parts cannot meet in an embedded store").help("set etcd.endpoints"));
+            return Err(Error::invalid("parts cannot meet in an embedded etcd").help("set etcd.endpoints"));
         };
 
         let connection = etcd_servers(&config, endpoints);

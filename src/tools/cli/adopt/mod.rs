@@ -38,7 +38,7 @@ Examples:
   # One of several machines, with a check of the settings:
   ketcd adopt /srv/kafka --data /srv/ketcd --part --kafka-config server.properties -c ketcd.toml
 
-Stop all brokers first. Name the directories in log.dirs and metadata.log.dir of every broker that you want to take over. \
+Stop all brokers first. Name the directories in log.dirs and metadata.log.dir of every broker that you want to adopt. \
 With --part, run this on each machine, and then once with the files ketcd-part that it has written. \
 To serve the data with an etcd of your own: ketcd meta copy --data NEW --etcd http://HOST:2379 --cluster NAME")]
 pub struct AdoptArgs {
@@ -54,16 +54,16 @@ pub struct AdoptArgs {
     /// Only compare the settings with --kafka-config, and try to read ZooKeeper; Kafka may still run
     #[arg(long, requires = "kafka_config", conflicts_with_all = ["directories", "data", "yes", "part", "wait", "join", "remove_old"])]
     check: bool,
-    /// Take over one broker of a cluster on several machines, and write a file that describes it: ketcd-part
+    /// Adopt only this machine's broker, and describe its logs in the file ketcd-part
     #[arg(long)]
     part: bool,
-    /// As --part, but describe the broker in the etcd of ketcd's settings, and wait for --join --yes; DIR may be the directory above
+    /// Like --part, but report the broker's logs to the etcd in ketcd's settings, and wait until --join --yes confirms the plan; DIR may also be the parent of Kafka's log directory
     #[arg(long, requires = "kafka_config", conflicts_with_all = ["yes", "cluster"])]
     wait: bool,
-    /// Join the parts that wait in the etcd of ketcd's settings
+    /// Print the plan for all brokers that wait because of --wait; with --yes, confirm it
     #[arg(long, conflicts_with_all = ["directories", "data", "part", "wait", "cluster", "kafka_config"])]
     join: bool,
-    /// Free the space: delete the old logs that the log directory NEW has taken over
+    /// Free disk space: delete Kafka's copies of the logs that were adopted into NEW
     #[arg(long, conflicts_with_all = ["directories", "part", "wait", "join"])]
     remove_old: bool,
     /// Also read and check every record; otherwise brokers check them when they are read, and in the background

@@ -75,7 +75,7 @@ impl NewDirectory {
         Ok(copied)
     }
 
-    /// Writes the metadata into a new embedded store.
+    /// Writes the metadata into a new embedded etcd.
     pub async fn add_store(&self, metadata: &Backup, cluster: &str) -> Outcome {
         let path = self.volume.root().join(embedded_etcd::FILE_NAME);
         let failed = |error: anyhow::Error| Error::failure(format!("{error:#}")).at(path.display());

@@ -144,7 +144,7 @@ pub fn next_step(data: &Path) -> String {
     )
 }
 
-/// Writes the metadata of the cluster into an embedded store.
+/// Writes the metadata of the cluster into an embedded etcd.
 pub async fn join_files(args: &AdoptArgs, data: &Path) -> Outcome {
     let parts: Vec<Part> = args.directories.iter().map(|path| read_file(path)).collect::<Outcome<_>>()?;
     let joined = Joined::of(&parts)?;

@@ -207,8 +207,8 @@ fn owners(old: &Path, data: &Path) -> Option<Difference> {
     let before = owner_of(old).ok()?;
     Some(match new_owner(old, data) {
         None => Difference {
-            what: format!("owner of the shared files: user {before}"),
-            why: "stays: chown on the new directory would change it in the old one too. To run ketcd as another user, create the new directory for that user first".to_owned(),
+            what: format!("the files keep their owner, user {before}"),
+            why: "do not use chown on the new directory, because that would also change the old files. To run ketcd as another user, create the new directory for that user first".to_owned(),
         },
         Some(after) => Difference {
             what: format!("owner of the files: user {after} instead of {before}"),

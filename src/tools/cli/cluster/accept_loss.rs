@@ -61,7 +61,7 @@ pub async fn run(args: AcceptLossArgs) -> Outcome {
 
     if ranges.iter().any(|it| it.range.is_damaged) {
         message!(
-            "warning: the end of a transaction may be among damaged records: see \"Records are corrupt\" in docs/failures.md"
+            "warning: the end of a transaction may be among damaged records: see docs/failures.md#records-are-corrupt"
         );
     }
     let all = count(ranges.len(), "range");

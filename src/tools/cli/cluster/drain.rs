@@ -21,7 +21,7 @@ const WAIT: Duration = Duration::from_secs(120);
 Examples:
   ketcd cluster drain 2
   ketcd cluster drain 2 --wait 10m && systemctl restart ketcd
-  ketcd cluster drain 2 --undo                   # also a restart does not end a drain
+  ketcd cluster drain 2 --undo                   # a drain lasts until --undo, even after a restart
   ketcd cluster drain 5 --replicas --wait        # before broker 5 is removed
 
 With --replicas, the controller moves max.moving.partitions partitions at a time, even after this command has ended. \
@@ -36,10 +36,10 @@ pub struct DrainArgs {
     /// With --replicas: only print the planned moves, and each disk before and after them
     #[arg(long, requires = "replicas", conflicts_with = "wait")]
     dry_run: bool,
-    /// Allow it to take leaderships and replicas again
+    /// Allow the broker to take leaderships and replicas again
     #[arg(long, conflicts_with = "replicas")]
     undo: bool,
-    /// Maximum time to wait until other brokers have taken over [default: 2m; without TIME: no limit]
+    /// Maximum time to wait until the leaderships or replicas have moved [default: 2m; without TIME: no limit]
     #[arg(long, value_name = "TIME", num_args = 0..=1, value_parser = humantime::parse_duration, conflicts_with = "undo")]
     wait: Option<Option<Duration>>,
     #[command(flatten)]

@@ -22,7 +22,7 @@ pub struct ElectArgs {
     /// Only these partitions of the topic, separated by commas
     #[arg(long, value_name = "N", value_delimiter = ',', requires = "topics")]
     partition: Vec<i32>,
-    /// Unclean leader election: elect an out-of-sync replica if no other is left; records that only the others have leave the topic
+    /// Unclean leader election: elect an out-of-sync replica if no other is left; records that only the offline replicas have are lost
     #[arg(long)]
     unclean: bool,
     /// Do not ask for confirmation of --unclean

@@ -44,7 +44,7 @@ commands! {
         Rebalance(rebalance::RebalanceArgs) => rebalance::run,
         /// Elect the preferred leaders, or with --unclean the most complete replica of partitions without a leader
         Elect(elect::ElectArgs) => elect::run,
-        /// Give up the damaged and lost records that no replica has
+        /// Accept the loss of damaged and missing records, so that consumers skip them
         AcceptLoss(accept_loss::AcceptLossArgs) => accept_loss::run,
         /// Remove a stopped broker from the metadata
         Unregister(unregister::UnregisterArgs) => unregister::run,
@@ -105,11 +105,12 @@ fn sentence(report: &Report) -> String {
     line
 }
 
-/// The summary, every problem and every warning.
+/// The summary, every problem and every warning, and where the manual has their repairs.
 fn health(report: &Report) -> Screen {
     let problems = report.problems.iter().map(|problem| format!("  ! {problem}"));
     let warnings = report.warnings.iter().map(|warning| format!("  warning: {warning}"));
-    Screen::line(sentence(report)) + problems.chain(warnings).collect()
+    let repairs = report.repairs.iter().map(|section| format!("  see {section}"));
+    Screen::line(sentence(report)) + problems.chain(warnings).chain(repairs).collect()
 }
 
 fn brokers_table(report: &Report, format: Format) -> Screen {
@@ -202,11 +203,17 @@ cluster dev-7f3a  NOT HEALTHY  1 broker  1 topic  1 partition  1 under-replicate
   ! no controller is elected. Replicas are not replaced or rebalanced. Check etcd: `etcdctl endpoint status --cluster`.
   ! broker 0 cannot be reached at localhost:9092. Clients on this machine cannot use the partitions that it leads. Run `ketcd doctor`.
   ! broker 7 is offline: it has replicas and is not registered. Its replicas are out of sync. Start it. If it is permanently gone, add a broker if too few remain, and run `ketcd cluster drain 7 --replicas --wait`.
-  ! broker 8 is offline: it was last seen at old:9092. The cluster waits for it. Start it. If it is permanently gone, run `ketcd cluster unregister 8`.
+  ! broker 8 is offline: it was last seen at old:9092. The cluster still expects it to return. Start it. If it is permanently gone, run `ketcd cluster unregister 8`.
   ! broker 0: /a is full
   ! 1 partition without a leader: t-0. Clients can neither write nor read there. See `ketcd why t-0`.
   ! 1 partition under min.insync.replicas: t-0. Writes with acks=all fail there. See `ketcd why t-0`.
   ! 1 partition under-replicated: t-0. One more failure may stop writes there. See `ketcd why t-0`.
+  see docs/failures.md#a-disk-is-full
+  see docs/failures.md#there-is-no-controller
+  see docs/failures.md#a-broker-is-offline
+  see docs/failures.md#a-client-cannot-connect
+  see docs/failures.md#a-partition-has-no-leader
+  see docs/failures.md#partitions-are-under-replicated
 "
         );
         let json = serde_json::to_value(&report).unwrap();

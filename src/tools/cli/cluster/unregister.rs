@@ -12,7 +12,8 @@ Examples:
   ketcd cluster unregister 7 -b kafka-0:9092
 
 A broker with replicas is refused: ketcd cluster drain ID --replicas gives them to others, and then unregisters the broker. \
-One that may have the only complete logs of a topic that can still be undeleted needs a confirmation.")]
+The command asks for \
+confirmation if the broker may have the only complete logs of a deleted topic that could still be undeleted.")]
 pub struct UnregisterArgs {
     /// Id of the broker, which must be stopped
     #[arg(value_name = "ID")]

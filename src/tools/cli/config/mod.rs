@@ -34,13 +34,13 @@ commands! {
         Show(ShowArgs) => show,
         /// Convert a server.properties file to TOML
         Convert(ConvertArgs) => convert,
-        /// Check that the target of MirrorMaker 2 keeps all that its source keeps
+        /// Check that the target cluster of MirrorMaker 2 would not delete or refuse records that its source keeps
         Compare(compare::CompareArgs) => compare::run,
-        /// Show what was set at run time for brokers, a topic or a group
+        /// Show the settings of brokers, a topic or a group that were changed at run time
         Describe(dynamic::DescribeArgs) => dynamic::describe,
         /// Change the configuration of a running cluster
         Set(dynamic::SetArgs) => dynamic::set,
-        /// Remove what was set at run time
+        /// Remove settings that were changed at run time
         Unset(dynamic::UnsetArgs) => dynamic::unset,
     }
 }

@@ -36,7 +36,7 @@ Examples:
 Run it on the machine of the client, because the result depends on the network. Without --topic, it creates a topic, \
 writes one record per broker, reads them, and deletes the topic.
 
-With a broker's configuration, as in its pod, it also tries the store of tiered storage: it writes, lists, reads and deletes \
+With a broker's configuration, as in its pod, it also tries the object store of tiered storage: it writes, lists, reads and deletes \
 objects below doctor/.")]
 pub struct DoctorArgs {
     /// Use this existing topic instead of a new one

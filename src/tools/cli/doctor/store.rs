@@ -21,13 +21,13 @@ const CONTENT: &[u8] = b"written by ketcd doctor";
 
 #[derive(Debug, clap::Args)]
 pub struct StoreArgs {
-    /// A broker's configuration file, for the settings of its store
+    /// A broker's configuration file, for the settings of its object store
     #[arg(short = 'c', long, value_name = "FILE", env = "KETCD_CONFIG")]
     config: Option<PathBuf>,
-    /// A setting of the store, such as remote.storage.url=s3://BUCKET (repeatable; overrides file and environment)
+    /// A setting of the object store, such as remote.storage.url=s3://BUCKET (repeatable; overrides file and environment)
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = key_value)]
     set: Vec<(String, String)>,
-    /// Try only the store, and connect to no broker
+    /// Try only the object store, and connect to no broker
     #[arg(long, conflicts_with = "topic")]
     pub store_only: bool,
 }
@@ -59,7 +59,7 @@ pub async fn folder_of(cluster: &mut Cluster) -> Option<String> {
     {
         return Some(url);
     }
-    message!("the store {url} was not tried: run this in a broker's pod, or with its --config");
+    message!("the object store {url} was not tried: run this in a broker's pod, or with its --config");
     None
 }
 
@@ -201,7 +201,11 @@ impl Probe {
         let read =
             self.0.get_range(path, position + 3..position + 9).await.map_err(|error| self.fault(&error))?;
         if CONTENT.get(3..9) != Some(&*read) {
-            return Err(fault("the store returns other bytes than were written", URL, "use another store"));
+            return Err(fault(
+                "the object store returns other bytes than were written",
+                URL,
+                "use another object store",
+            ));
         }
         Ok(())
     }

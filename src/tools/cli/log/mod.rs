@@ -23,7 +23,7 @@ commands! {
         Dump(dump::DumpArgs) => dump::run,
         /// Check every batch and index entry; exit code 1 if one is damaged
         Verify(verify::VerifyArgs) => verify::run,
-        /// Remove the damaged batches of a partition without another replica; changes files only with --execute
+        /// Remove the damaged batches from the only replica of a partition; changes files only with --execute
         Repair(repair::RepairArgs) => repair::run,
     }
 }

@@ -83,7 +83,7 @@ pub async fn run(args: RepairArgs) -> Outcome {
     })?;
     if let Some(patch) = patches.iter().find(|patch| patch.may_lose_marker) {
         message!(
-            "warning: a transaction was open at offset {}, and its commit or abort may be lost: see \"Records are corrupt\" in docs/failures.md",
+            "warning: a transaction was open at offset {}, and its commit or abort may be lost: see docs/failures.md#records-are-corrupt",
             patch.hole.offsets.start
         );
     }

@@ -14,7 +14,7 @@ pub(super) const DEV_CLUSTER: &str = "dev";
 /// How to reach the metadata of a cluster.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct EtcdArgs {
-    /// Addresses of the etcd servers, separated by commas; the default is the store of `ketcd dev` [default: http://127.0.0.1:9292]
+    /// Addresses of the etcd servers, separated by commas; the default is the embedded etcd of `ketcd dev` [default: http://127.0.0.1:9292]
     #[arg(long = "etcd", value_name = "ENDPOINTS", env = "KETCD_ETCD_ENDPOINTS")]
     pub(super) endpoints: Option<String>,
     /// Name of the cluster: its keys are under /ketcd/NAME [default: dev]
@@ -121,7 +121,9 @@ impl EtcdArgs {
         }
         Error::new(ErrorKind::Unreachable, error.to_string())
             .at(self.endpoints())
-            .help("`ketcd dev --port P` embeds a store at port P + 200: --etcd http://127.0.0.1:PORT")
+            .help(
+                "`ketcd dev --port P` serves its embedded etcd at port P + 200: --etcd http://127.0.0.1:PORT",
+            )
             .help("or name the etcd of your cluster: --etcd http://HOST:2379 --cluster NAME")
     }
 }

@@ -25,7 +25,7 @@ Examples:
   ketcd meta join --settings \"$SETTINGS\" --to etcd.yaml --etcd http://etcd-0:2379,http://etcd-1:2379 && etcd --config-file etcd.yaml
   ketcd meta join --settings \"$SETTINGS\" --to etcd.yaml --etcd https://etcd-0:2379,https://etcd-1:2379 --ca ca.pem
 
-A member without data that ran before is removed from the cluster and added again. So is one that has started as new by mistake. \
+A member without data that ran before is removed from the cluster and added again. The same is done for a member that has founded a new cluster by mistake. \
 The cluster is new if no member responds although the hosts of most members in initial-cluster can be reached.")]
 pub struct JoinArgs {
     /// The configuration of the member in etcd's YAML, with data-dir and initial-advertise-peer-urls

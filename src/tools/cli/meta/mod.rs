@@ -27,13 +27,13 @@ commands! {
         Get(GetArgs) => get,
         /// Print changes of the keys of a cluster as they happen
         Watch(WatchArgs) => watch,
-        /// Copy the metadata of a stopped broker from its embedded store to etcd servers
+        /// Copy the metadata of a stopped broker from its embedded etcd to etcd servers
         Copy(CopyArgs) => copy,
         /// Write the metadata of a cluster into a file, once or regularly
         Backup(backup::BackupArgs) => backup::backup,
-        /// Write a backup into the etcd that replaces a lost one
+        /// Restore the metadata in etcd from the brokers' metadata copies, a backup, or the bucket
         Restore(restore::RestoreArgs) => restore::restore,
-        /// Prepare the start of a member of etcd, so that one that has lost its data joins again
+        /// Write the configuration of an etcd member before it starts; a member that has lost its data is added to the etcd cluster again
         Join(join::JoinArgs) => join::run,
     }
 }
@@ -80,15 +80,15 @@ Examples:
   ketcd meta copy --data /var/lib/ketcd --etcd https://etcd:2379 --ca /etc/etcd/ca.pem
 
 Stop the broker first. Then start it on the same data, with etcd.endpoints and cluster.name as in this command. It keeps \
-its topics, records and groups, and other brokers can join. The old store remains as metadata.copied.redb.")]
+its topics, records and groups, and other brokers can join. The file of the embedded etcd remains as metadata.copied.redb.")]
 pub struct CopyArgs {
     /// Directory of `ketcd dev`, or the first of log.dirs of a broker with etcd.endpoints=embedded
     #[arg(long, value_name = "DIR", env = "KETCD_DATA", default_value = "./ketcd-data")]
     data: PathBuf,
-    /// Succeed if the directory has no such store, or if it was copied before: for init containers
+    /// Succeed even if the directory has no embedded etcd, or if its metadata was copied before; this is for init containers
     #[arg(long)]
     if_exists: bool,
-    /// Prefix of the keys in the embedded store, if it is not /ketcd/NAME
+    /// Prefix of the keys in the embedded etcd, if it is not /ketcd/NAME
     #[arg(long, value_name = "PREFIX")]
     from_prefix: Option<String>,
     #[command(flatten)]
@@ -151,12 +151,12 @@ async fn copy(args: CopyArgs) -> Outcome {
             .map(|name| args.data.join(name));
     let is_new = read::exists(&unfinished) || read::exists(&own);
     if args.if_exists && !is_new {
-        message!("{} has no metadata store to copy", args.data.display());
+        message!("{} has no embedded etcd to copy", args.data.display());
         return Ok(());
     }
     // The last store can be copied again, if the first copy did not help.
     let Some(file) = [&unfinished, &own, &copied].into_iter().find(|file| read::exists(file)) else {
-        return Err(Error::failure("there is no embedded metadata store")
+        return Err(Error::failure("there is no embedded etcd")
             .at(own.display())
             .help("name the directory of `ketcd dev`, or the first of the broker's log.dirs: --data DIR"));
     };
@@ -167,7 +167,9 @@ async fn copy(args: CopyArgs) -> Outcome {
         built.help("stop the broker first: what it changed meanwhile would be lost")
     })?;
     let rename = |from: &Path, to: &Path| {
-        let failed = |error| Error::failure(format!("cannot rename the store: {error}")).at(&place);
+        let failed = |error| {
+            Error::failure(format!("cannot rename the file of the embedded etcd: {error}")).at(&place)
+        };
         if from == to { Ok(()) } else { small_file::rename(from, to).map_err(failed) }
     };
     rename(file, &unfinished)?;
@@ -203,7 +205,7 @@ async fn copy_from(store: &EmbeddedEtcd, args: &CopyArgs) -> Outcome<Copied> {
                 names => {
                     let found = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
                     return Err(Error::failure(format!(
-                        "clusters under /ketcd/ in the embedded store: {found}"
+                        "clusters under /ketcd/ in the embedded etcd: {found}"
                     ))
                     .help("choose one: --from-prefix /ketcd/NAME"));
                 }

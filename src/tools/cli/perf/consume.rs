@@ -25,7 +25,7 @@ pub struct ConsumeArgs {
     /// Check the CRC of every batch
     #[arg(long)]
     check_crc: bool,
-    /// Start at the end and wait for new records instead of reading existing ones repeatedly
+    /// Start at the end of the topic and wait for new records; by default, the existing records are read again and again
     #[arg(long)]
     follow: bool,
     /// Stop after this many measured records instead of after --duration

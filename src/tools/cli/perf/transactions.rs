@@ -11,7 +11,7 @@ use crate::perf::transactions::Producer;
 /// Options of `ketcd perf transactions`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-The latency is that of the commit. Requests are transactions.
+The output counts each transaction as one request, and shows the latency of its commit.
 
 Examples:
   ketcd perf transactions -p 4

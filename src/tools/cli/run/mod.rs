@@ -189,7 +189,7 @@ pub fn start_error(error: &anyhow::Error) -> Error {
             ),
             MetadataError::Refused { .. } => config(text)
                 .help("check etcd.user, etcd.password and the role of that user in etcd")
-                .help("with etcd.user, etcd needs authentication: etcdctl auth enable (docs/security.md)"),
+                .help("with etcd.user, etcd needs authentication: etcdctl auth enable (docs/etcd.md#tls-and-authentication)"),
             passing if passing.retriable() => Error::new(ErrorKind::Temporary, text),
             _ => config(text),
         };

@@ -17,7 +17,7 @@ Examples:
   ketcd topic delete orders
   ketcd topic delete orders payments --now --yes
   ketcd topic delete maybe --if-exists --yes
-  # Also one of topic strays or of topic list --deleted:
+  # The id may also be from ketcd topic strays or ketcd topic list --deleted:
   ketcd topic delete --id ASNFZ4mrze_-3LqYdlQyEA")]
 pub struct DeleteArgs {
     /// Names of the topics
@@ -26,7 +26,7 @@ pub struct DeleteArgs {
     /// Delete the topic with this id (repeatable)
     #[arg(long = "id", value_name = "ID", allow_hyphen_values = true)]
     ids: Vec<TopicId>,
-    /// Keep nothing for ketcd topic undelete, also of earlier topics with that name
+    /// Delete the logs at once, so that ketcd topic undelete cannot bring back this topic or earlier topics of that name
     #[arg(long)]
     now: bool,
     /// Do not ask for confirmation

@@ -32,11 +32,11 @@ commands! {
         Reassign(reassign::ReassignArgs) => reassign::run,
         /// Delete topics and all their records
         Delete(delete::DeleteArgs) => delete::run,
-        /// Bring a deleted topic back, where delete.undo.ms has kept it
+        /// Bring a deleted topic back, if delete.undo.ms has not passed yet
         Undelete(undelete::UndeleteArgs) => undelete::run,
-        /// List logs whose topic is missing in etcd
+        /// List strays: logs that brokers keep but do not serve
         Strays(strays::StraysArgs) => strays::run,
-        /// Create a topic from logs whose topic is missing in etcd
+        /// Create a topic from strays, so that clients can read their records
         Adopt(strays::AdoptArgs) => strays::adopt,
         /// Write one record per line of stdin or a file
         Produce(produce::ProduceArgs) => produce::run,

@@ -17,8 +17,8 @@ Examples:
   ketcd topic strays
   ketcd topic strays -o json | jq -r '.[].directory'
 
-Brokers keep logs whose topic is missing in etcd, for example after the data of etcd was lost. They also set records aside that the winner of an \
-election lacks; only these expire, after the retention of their topic. ketcd topic adopt creates a topic with these \
+Brokers keep logs whose topic is missing in etcd, for example after the data of etcd was lost. They also keep records that a newly elected leader lacks. Only strays of \
+that second kind expire, after the retention of their topic. ketcd topic adopt creates a topic with these \
 logs and their records. ketcd topic delete --id deletes them on all brokers. ketcd log dump prints the records of one log.")]
 pub struct StraysArgs {
     #[command(flatten)]

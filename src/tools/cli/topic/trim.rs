@@ -28,7 +28,7 @@ pub struct TrimArgs {
     /// First offset to keep: OFFSET, end, -N (keep the last N), @MILLIS, RFC 3339 time, or an age such as 7d
     #[arg(long, value_name = "WHERE", allow_hyphen_values = true, required_unless_present = "unreadable")]
     before: Option<Start>,
-    /// Give up only those records at these offsets that no replica and no bucket has
+    /// Accept the loss of the records at these offsets that no replica and no bucket has, so that consumers skip them
     #[arg(long, value_name = "FIRST-LAST", value_parser = offsets, conflicts_with = "before", requires = "partition")]
     unreadable: Option<Range<i64>>,
     /// Only this partition (repeatable)

@@ -24,7 +24,8 @@ Examples:
   ketcd topic undelete orders
   ketcd topic undelete orders --as orders-before
 
-It gets its records and its configuration back, and groups their offsets, unless they have committed to a newer topic of that name. \
+The topic gets its records and its configuration back. Groups get their offsets back, unless they have committed \
+to a newer topic of that name. \
 A broker may be offline, unless it has the only complete log of a partition. \
 To keep deleted topics for a day: ketcd config set delete.undo.ms=1d")]
 pub struct UndeleteArgs {

@@ -136,7 +136,7 @@ fn too_large(partitions: &[Arc<Partition>], max_bytes: u64) -> Option<Problem> {
 fn behind_backup(partition: &Partition) -> Problem {
     Message {
         fact: &format!("{} has lost records that its backup in the bucket has", partition.name()),
-        consequence: "it replaces that backup when it is as long again",
+        consequence: "that backup will be overwritten when the log has grown to the same length again",
         repair: &format!(
             "stop its producers and the brokers, and run `ketcd meta restore URL --replace --take-over`. That appends the backup from \
              offset {} on. The backup's records at offsets that the log has used again do not come back",

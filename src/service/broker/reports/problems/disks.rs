@@ -13,7 +13,7 @@ fn of_directory(directory: &DirectoryInfo) -> Option<Problem> {
     let problem = match directory {
         DirectoryInfo { failed: Some(reason), .. } => Message {
             fact: &format!("log directory {path} is offline ({reason})"),
-            consequence: "its replicas are not served",
+            consequence: "this broker cannot serve the replicas in it",
             repair: "replace or repair the disk, then restart the broker",
         }
         .of(ProblemKind::LogDirectoryFailed, 1),

@@ -76,7 +76,7 @@ fn unreachable(session: &SessionState, outage: Duration) -> Problem {
     let mut fact = format!("etcd is unreachable for {} s ({why})", outage.as_secs());
     let mut consequence = "produce and fetch go on while the in-sync replicas run. Changes and failovers wait until etcd is back";
     if session.fenced {
-        fact += ", longer than this broker's session";
+        fact += ", longer than this broker's lease";
         consequence = "brokers that reach etcd take over. If none does, fetch and produce go on while the in-sync \
                        replicas run. With etcd.outage.acks1=reject, writes with acks=0 or 1 to replicated partitions fail. \
                        Changes and failovers wait until etcd is back";
@@ -101,8 +101,7 @@ fn fenced(session: &SessionState, database: &EtcdDatabase) -> Problem {
         "other brokers may take over its partitions"
     };
 
-    Message { fact: "this broker's session in etcd has ended", consequence, repair }
-        .of(ProblemKind::Fenced, 1)
+    Message { fact: "this broker's lease in etcd has ended", consequence, repair }.of(ProblemKind::Fenced, 1)
 }
 
 fn full_database(database: &EtcdDatabase) -> Option<Problem> {
@@ -142,8 +141,8 @@ fn weak_members(members: &[String]) -> Option<Problem> {
 
     let problem = Message {
         fact: &members.join("; "),
-        consequence: "etcd has fewer members to lose",
-        repair: "start or replace the member (docs/failures.md). `etcdctl endpoint status --cluster` shows all. \
+        consequence: "one more failure of a member may stop etcd",
+        repair: "start or replace the member. `etcdctl endpoint status --cluster` shows all members. \
                  If it was replaced or removed, correct etcd.endpoints",
     }
     .of(ProblemKind::EtcdMembers, members.len());
@@ -193,7 +192,7 @@ fn rolled_back(replicas: usize) -> Option<Problem> {
 fn accepted_rollback() -> Problem {
     Message {
         fact: "etcd.accept.rollback is set",
-        consequence: "this broker would also follow an empty etcd",
+        consequence: "this broker would even accept an etcd that has lost all metadata",
         repair: "when all brokers have started with it, remove it and restart them",
     }
     .of(ProblemKind::RollbackAccepted, 1)
@@ -203,7 +202,7 @@ fn unreadable_values(keys: &BTreeSet<Key>) -> Option<Problem> {
     let values = count_with_first(keys.len(), "value", keys.first()?);
     let problem = Message {
         fact: &format!("{values} in etcd cannot be read"),
-        consequence: "the broker cannot follow changes of such a key",
+        consequence: "the broker does not apply changes of these keys",
         repair: "correct the value. This broker's log has the reason",
     }
     .of(ProblemKind::EtcdUnreadable, keys.len());
@@ -218,7 +217,7 @@ pub(super) fn without_authentication(database: &EtcdDatabase) -> Option<Problem>
     let warning = Message {
         fact: "etcd.user is set, but etcd has authentication off",
         consequence: "any client that can connect to etcd can change the cluster",
-        repair: "create the user (docs/security.md). When all brokers have its password, run `etcdctl auth enable`",
+        repair: "create the user in etcd. When all brokers have its password, run `etcdctl auth enable`",
     }
     .of(ProblemKind::EtcdAuthenticationOff, 1);
     Some(warning)

@@ -237,8 +237,8 @@ fn stray_logs(strays: &[Stray]) -> Option<Problem> {
     let size = words::bytes(strays.iter().map(|stray| stray.size_bytes).sum());
 
     let problem = Message {
-        fact: &format!("this broker has {logs} of {size}. A stray has no topic in etcd, or has lost an election"),
-        consequence: "it is kept and not served. After a restore, no topic of its name is auto-created",
+        fact: &format!("this broker has {logs} of {size}. A stray is a log whose topic is missing in etcd, or that has records which the elected leader lacks"),
+        consequence: "the broker keeps it but does not serve it. After a restore, no topic of its name is auto-created",
         repair: "`ketcd topic strays` shows how to adopt or delete it. If a restore has left a file ketcd-metadata.REVISION in the first \
                  log directory, `ketcd meta restore FILE --replace` undoes that restore",
     }

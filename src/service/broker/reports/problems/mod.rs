@@ -60,8 +60,8 @@ impl Reports {
         }
 
         let warning = Message {
-            fact: "it is drained of leaderships",
-            consequence: "the other brokers have its share of the load",
+            fact: "it is drained of leaderships, so it only follows",
+            consequence: "the other brokers lead its partitions",
             repair: &format!(
                 "after the maintenance, run `ketcd cluster drain {id} --undo` and `ketcd cluster elect`. If the broker's file has \
                  ketcd.draining or ketcd.leaving, first remove that and restart it"

@@ -13,7 +13,7 @@ use crate::types::Clock;
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "With a URL")]
 pub struct BucketArgs {
-    /// Address of the store's server, as remote.storage.endpoint
+    /// Address of the object store, as remote.storage.endpoint
     #[arg(long, value_name = "URL")]
     endpoint: Option<String>,
     /// Region of the bucket, as remote.storage.region
@@ -25,7 +25,7 @@ pub struct BucketArgs {
     /// Use this backup of the metadata instead of the newest one
     #[arg(long, value_name = "OBJECT")]
     pub backup: Option<String>,
-    /// Go on without the records that the command lists as missing in the bucket
+    /// Give up the records that the command lists as missing in the bucket, and restore the rest
     #[arg(long, conflicts_with = "replace")]
     pub give_up_missing: bool,
     #[command(flatten)]

@@ -46,13 +46,13 @@ Name the directories or files of all brokers: the newest copy is used. Afterward
 with the newest leader epoch, then the longest, leads. --yes confirms only the changes that are printed. If a broker has seen a longer \
 retention or fewer permissions, those apply until --accept confirms the restored ones.")]
 pub struct RestoreArgs {
-    /// Backups, directories of backups, or the first of log.dirs of brokers; or their remote.storage.url
+    /// What to restore from: backup files, folders of backups, the first log directory of each broker, or the remote.storage.url of the cluster
     #[arg(value_name = "FILE|DIR|URL", required_unless_present = "accept")]
     from: Vec<PathBuf>,
     /// Replace the metadata if the etcd has the cluster already; brokers may run
     #[arg(long)]
     replace: bool,
-    /// Accept the metadata that the etcd has, although brokers have seen later changes, and the restored values that they hold back
+    /// Continue with the metadata that is in etcd, although brokers have seen later changes; also confirms the restored values that brokers hold back
     #[arg(long, conflicts_with_all = ["from", "replace"])]
     accept: bool,
     /// Write it into the etcd; without this option, the changes are only printed
@@ -60,7 +60,7 @@ pub struct RestoreArgs {
     yes: bool,
     #[command(flatten)]
     ownership: OwnershipArgs,
-    /// Use the embedded store in this directory of a stopped broker instead of an etcd
+    /// Use the embedded etcd in this directory of a stopped broker instead of an etcd
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
     #[command(flatten)]
@@ -142,7 +142,7 @@ async fn read_bucket(url: &str, args: &RestoreArgs) -> Outcome<Source> {
     })
 }
 
-/// Starts the embedded store of a data directory. A missing one is created only if `creates` is set.
+/// Starts the embedded etcd of a data directory. A missing one is created only if `creates` is set.
 async fn open_embedded(data: &Path, creates: bool) -> Outcome<EmbeddedEtcd> {
     if creates {
         Volume::open(data).map_err(|error| Error::cannot_write(data, &error))?;

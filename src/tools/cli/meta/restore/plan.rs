@@ -179,7 +179,7 @@ fn print_changes(present: &TargetState, backup: &Backup, args: &RestoreArgs) {
 fn print_waits(restored: &ClusterImage) {
     message!("All leaders are elected again. While a broker is offline, some partitions wait for it.");
     if restored.store_id().is_some() {
-        message!("Tiered partitions serve no client until the store responds.");
+        message!("Tiered partitions serve no client until the object store responds.");
     }
 }
 

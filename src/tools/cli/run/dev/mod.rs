@@ -40,7 +40,7 @@ Examples:
 With COMMAND, -o json or --exit-with-stdin, KAFKA_* variables do not configure the broker, and a --topic that cannot be created \
 fails the start.")]
 pub struct DevArgs {
-    /// Port for Kafka clients; the admin port is P+100, the port of the metadata store P+200; 0: any free ports [default: 9092]
+    /// Port for Kafka clients; the admin port is P+100, the port of the embedded etcd P+200; 0: any free ports [default: 9092]
     #[arg(short = 'p', long, value_name = "P", env = "KETCD_PORT")]
     pub port: Option<u16>,
     /// Data directory; existing data is used [default: ./ketcd-data]
@@ -58,7 +58,7 @@ pub struct DevArgs {
     /// Require SASL authentication, with a user created in the data directory, and enable ACLs; a resource without ACLs is open to all users
     #[arg(long, conflicts_with = "nodes")]
     pub sasl: bool,
-    /// Enable tiered storage, with a folder in the data directory as its store; later starts keep using it
+    /// Enable tiered storage, with a folder in the data directory as its bucket; later starts keep using it
     #[arg(long)]
     pub tiered: bool,
     /// Create a topic if it does not exist: NAME[:PARTITIONS[:REPLICAS[:compact]]] (repeatable)
@@ -76,7 +76,7 @@ pub struct DevArgs {
     /// Stop when stdin is closed, which also happens if the program that holds it is killed
     #[arg(long, conflicts_with = "command")]
     pub exit_with_stdin: bool,
-    /// Run this with KAFKA_BOOTSTRAP_SERVERS and KETCD_BROKERS, then stop and exit with its code; the defaults are then --port 0 and --ephemeral
+    /// A command to run while the broker serves, such as your tests. It finds the broker in KAFKA_BOOTSTRAP_SERVERS and KETCD_BROKERS, and ketcd exits with its code. With a command, --port 0 and --ephemeral are the defaults
     #[arg(last = true)]
     pub command: Vec<OsString>,
 }

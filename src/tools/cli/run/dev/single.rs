@@ -131,10 +131,9 @@ fn screen(node: &Node, data: &str, security: Option<&DevSecurity>, seconds: f64)
     let admin = admin_url(node).unwrap_or_else(|| "off".to_owned());
     let closed = closed_web_ui(node).map(|note| format!("     {note}")).unwrap_or_default();
     let (what, etcd) = match &keys.etcd.endpoints {
-        EtcdEndpoints::Embedded { .. } => (
-            "one node, embedded metadata: not a cluster".to_owned(),
-            node.etcd_endpoint().unwrap_or_default(),
-        ),
+        EtcdEndpoints::Embedded { .. } => {
+            ("one node, embedded etcd: not a cluster".to_owned(), node.etcd_endpoint().unwrap_or_default())
+        }
         EtcdEndpoints::Servers(servers) => (
             format!("node {} of the cluster {:?} in an external etcd", node.broker().id(), keys.cluster_name),
             servers.join(","),

@@ -125,7 +125,7 @@ async fn check_same_cluster(quorum: &Quorum, member: &Member<'_>) -> Outcome {
     )
     .at(member.data.display())
     .help("give the other voters their earlier volumes")
-    .help("if those are lost, restore the metadata from this volume, as docs/compose.md says"))
+    .help("if those are lost, restore the metadata from this volume, as docs/compose.md#when-most-voters-have-lost-their-volumes says"))
 }
 
 /// The other half of [`check_same_cluster`]: voters without data must not found a cluster beside a voter of an earlier one.

@@ -13,7 +13,7 @@ const VOTERS: &str = "controller.quorum.voters";
 pub enum Plan {
     /// A broker with the etcd that its settings name.
     AsConfigured,
-    /// A broker with the embedded store. It has a warning if its settings describe a larger cluster.
+    /// A broker with the embedded etcd. It has a warning if its settings describe a larger cluster.
     Single { warning: Option<Problem> },
     /// A member of the voters' etcd, a broker that uses that etcd, or both.
     Cluster { quorum: Quorum, member: Option<MemberPlan>, has_broker: bool },
@@ -29,7 +29,7 @@ impl Plan {
     fn separate(cause: &str, repair: &str) -> Self {
         let warning = Message {
             fact: &format!("this broker is a cluster of its own: {cause}"),
-            consequence: "it shares no topics with others",
+            consequence: "it shares no topics with the other brokers",
             repair,
         }
         .of(ProblemKind::SeparateCluster, 1);

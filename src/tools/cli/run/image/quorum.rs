@@ -105,7 +105,7 @@ impl Quorum {
         let peers = self.list(|address| address.for_peers().to_string());
         format!(
             "most voters must run this image with the same voters and CLUSTER_ID, and reach each other at {peers}. If most have lost \
-             their volumes, restore the metadata as docs/compose.md says"
+             their volumes, restore the metadata as docs/compose.md#when-most-voters-have-lost-their-volumes says"
         )
     }
 

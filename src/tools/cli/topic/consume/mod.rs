@@ -48,7 +48,7 @@ pub struct ConsumeArgs {
     /// The same as --from start
     #[arg(long, conflicts_with = "from")]
     pub from_beginning: bool,
-    /// Read as a member of this group, and commit what is printed; --from applies where it has no offset
+    /// Read as a member of this group, and commit what is printed; --from applies to partitions without a committed offset
     #[arg(short = 'g', long, value_name = "GROUP", conflicts_with = "partition", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub group: Option<String>,
     /// Only this partition (repeatable)
@@ -57,7 +57,7 @@ pub struct ConsumeArgs {
     /// Stop after this many records
     #[arg(short = 'n', short_alias = 'c', long, value_name = "N")]
     pub count: Option<u64>,
-    /// Stop at the offsets that are the end when the command starts
+    /// Stop after the records that exist when the command starts
     #[arg(short = 'e', long)]
     pub exit_at_end: bool,
     /// Stop when no record has come for this long, such as 10s

@@ -217,7 +217,7 @@ fn store_error(plan: &Plan, error: StartError) -> Error {
     };
     let count = plan.nodes.len();
     let port = (plan.etcd_port - ETCD_PORT_OFFSET).saturating_add(10_000);
-    Error::new(ErrorKind::InvalidConfig, format!("the metadata store of the cluster did not start: {cause}"))
+    Error::new(ErrorKind::InvalidConfig, format!("the embedded etcd of the cluster did not start: {cause}"))
         .at(plan.data.display())
         .help("if the cluster runs already, show it: ketcd cluster")
         .help(format!("a second cluster: ketcd dev --nodes {count} --port {port} --data DIR"))
