@@ -114,7 +114,7 @@
 //!   until it may have lost data (KIP-966).
 //! - **U3** While the ISR is large enough, every replica that could be elected is in the leader's maximal ISR.
 //! - **U4** The preferred leader is elected only if it is in the ISR, and is not known to lack records that the leader can serve. A reassignment
-//!   adds replicas, waits until they are in sync, then removes. If fewer copies remain, all of them must be in sync, and one must have read
+//!   adds replicas, waits until they are in sync, then removes. If fewer copies remain, all of them must be in sync and respond, and one must have read
 //!   its whole log and found no damage that a leaving replica could repair.
 //!   A hand-over that can wait does not go to a broker that recovers logs; a ballot waits only for its own log.
 //! - **U5** A broker that shuts down transfers its leaderships and leaves the ISRs first, except those of many idle partitions. No leader adds it again (KIP-841).

@@ -215,3 +215,24 @@ async fn delete_records(leader: &str, before: i64, timeout_ms: i32) -> ErrorCode
     let response = client::connect(leader).await.call(&request).await.unwrap();
     client::code(response.topics[0].partitions[0].error_code)
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn advice_of_trim_deletes_the_records_that_only_the_full_leader_has() {
+    let Some(cluster) = SmallCluster::start(&[]).await else { return };
+    cluster.fill(3).await;
+    cluster.until_isr_has(2).await;
+    cluster.fill(2).await;
+    cluster.until_isr_has(1).await;
+    let produce =
+        ["topic", "produce", "t", "--acks", "1", "-b", &cluster.brokers.bootstrap(1), "--timeout", "1m"];
+    program::run_with(&produce, &"uncommitted\n".repeat(10)).ok();
+    cluster.fill(1).await;
+    let trim = || run(&cluster.brokers, 1, "topic trim t --before end --yes --timeout 100s -o json");
+
+    let first = trim();
+    let advice = first.stderr.split('`').nth(1).unwrap_or_else(|| panic!("{first:?}"));
+    run(&cluster.brokers, 1, advice.trim_start_matches("ketcd ")).ok();
+
+    eventually("all records are deleted", async || trim().json()[0]["start_offset"] == RECORDS + 10).await;
+    cluster.assert_recovers(RECORDS + 10, RECORDS + 10).await;
+}

@@ -90,11 +90,11 @@ impl Checks {
 
     async fn ask_replicas(&mut self) {
         let mut asked = Vec::new();
-        // Checks that wait for a repair have a limit of their own, so that they do not hold the others back.
+        // Quick questions have a limit of their own, so that checks which wait for a repair do not hold the others back.
         let mut counts: BTreeMap<(BrokerId, bool), usize> = BTreeMap::new();
         for (partition, check) in &self.under_way {
             for question in check.questions() {
-                let count = counts.entry((question.broker, question.is_about_hole)).or_default();
+                let count = counts.entry((question.broker, question.is_quick)).or_default();
                 if *count < LOGS_PER_BROKER {
                     *count += 1;
                     asked.push((*partition, question));

@@ -4,6 +4,8 @@
 //! `[1, 2, 3]` becomes `[1]`. Broker 1 reads its log, and finds a hole at offset 5. It reads the rest, and brokers 2 and 3 then read theirs. If
 //! both lack offset 5 too, nothing is lost by their removal, and the check passes. Otherwise the reassignment waits until broker 1 has fetched
 //! the record again (rule S9). That repair changes the partition's record, so a new check begins.
+//!
+//! At the end, each remaining replica must have responded. A broker that has just gone silent is still in the ISR until its lease ends.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -21,8 +23,8 @@ pub struct Question {
     pub broker: BrokerId,
     /// The offsets that the replica is to read. It reads nothing if it knows a hole in them.
     pub offsets: Range<i64>,
-    /// The offsets are a known hole, and the question only finds out whether that still exists.
-    pub is_about_hole: bool,
+    /// The question is no part of the reading. It only finds out whether a known hole still exists, or whether the replica responds.
+    pub is_quick: bool,
 }
 
 /// The progress of the check for one partition.
@@ -79,25 +81,21 @@ impl LogCheck {
 
     /// The questions to ask now. The replicas read their logs one after another, and only until the check has passed.
     pub fn questions(&self) -> Vec<Question> {
-        let mut questions = Vec::new();
-        if self.has_passed() {
-            return questions;
+        if self.keeps_all_records() {
+            return self.unheard().map(|broker| Question { broker, offsets: 0..1, is_quick: true }).collect();
         }
 
+        let mut questions = Vec::new();
         for broker in self.remaining.iter().chain(&self.leaving).copied() {
             let scan = self.scans.get(&broker);
             if let Some(offsets) = scan.map_or(Some(0..i64::MAX), Scan::unread) {
-                questions.push(Question { broker, offsets, is_about_hole: false });
+                questions.push(Question { broker, offsets, is_quick: false });
                 break;
             }
 
             // A hole can end without a repair, for example by retention.
             let hole = scan.and_then(|scan| scan.report.holes.first());
-            questions.extend(hole.map(|hole| Question {
-                broker,
-                offsets: hole.clone(),
-                is_about_hole: true,
-            }));
+            questions.extend(hole.map(|hole| Question { broker, offsets: hole.clone(), is_quick: true }));
         }
         questions
     }
@@ -111,7 +109,7 @@ impl LogCheck {
 
         let read_end = if has_hole_ended {
             0
-        } else if report.is_checked && !question.is_about_hole {
+        } else if report.is_checked && !question.is_quick {
             question.offsets.end
         } else {
             earlier.map_or(0, |scan| scan.read_end)
@@ -133,8 +131,17 @@ impl LogCheck {
         complete_with(at, min_insync_replicas, sender, Copies::FewerChecked).ok()?
     }
 
-    /// Whether a remaining replica has read its whole log, and no leaving replica has records that it lacks.
     fn has_passed(&self) -> bool {
+        self.keeps_all_records() && self.unheard().next().is_none()
+    }
+
+    /// The remaining replicas that have not responded to any question.
+    fn unheard(&self) -> impl Iterator<Item = BrokerId> {
+        self.remaining.iter().copied().filter(|id| !self.scans.contains_key(id))
+    }
+
+    /// Whether a remaining replica has read its whole log, and no leaving replica has records that it lacks.
+    fn keeps_all_records(&self) -> bool {
         let finished = |id: &BrokerId| self.scans.get(id).filter(|scan| scan.unread().is_none());
         let is_shared = |hole: &Range<i64>| {
             self.leaving.iter().all(|id| finished(id).is_some_and(|scan| scan.lacks(hole)))
@@ -156,7 +163,7 @@ mod tests {
         LogCheck::new(&PartitionImage { replicas, removing, ..PartitionImage::default() })
     }
 
-    /// Runs the check against logs with these `holes`, of which each is unknown until it is read. Returns the brokers that were asked.
+    /// Runs the check against logs with these `holes`, of which each is unknown until it is read. Returns the brokers that have read their logs.
     fn run(check: &mut LogCheck, holes: [&[(i64, i64)]; 3]) -> Vec<i32> {
         let mut found = BTreeSet::new();
         let mut asked = BTreeSet::new();
@@ -176,7 +183,9 @@ mod tests {
                     report.is_checked = reached.is_none();
                     found.extend(reached.map(|(start, _)| (broker, *start)));
                 }
-                asked.insert(broker);
+                if !question.is_quick {
+                    asked.insert(broker);
+                }
                 check.note(&question, report);
             }
         }
@@ -192,6 +201,19 @@ mod tests {
         let mut second_is_intact = check(&[1, 2]);
         assert_eq!(run(&mut second_is_intact, [&[(5, 6)], &[], &[]]), [1, 2]);
         assert!(second_is_intact.has_passed());
+    }
+
+    #[test]
+    fn silent_remaining_replica_keeps_the_leaving_copy() {
+        let intact = || ReplicaHoles { with_files: 0..90, holes: Vec::new(), is_checked: true };
+        let mut check = check(&[1, 3]);
+        check.note(&check.questions()[0], intact());
+        assert!(!check.has_passed());
+
+        let questions = check.questions();
+        assert_eq!(questions, [Question { broker: BrokerId(3), offsets: 0..1, is_quick: true }]);
+        check.note(&questions[0], intact());
+        assert!(check.has_passed());
     }
 
     #[test]
@@ -216,7 +238,7 @@ mod tests {
         let mut check = check(&[1]);
         run(&mut check, [&[(5, 6)], &[], &[]]);
         assert!(!check.has_passed());
-        assert!(check.questions().iter().all(|question| question.is_about_hole), "no log is read again");
+        assert!(check.questions().iter().all(|question| question.is_quick), "no log is read again");
 
         run(&mut check, [&[], &[], &[]]);
         assert!(check.has_passed());

@@ -128,11 +128,12 @@ fn reassignment_adds_replicas_waits_for_isr_then_removes_old_ones() {
     assert_eq!((done.leader, done.leader_epoch), (Some(entry(4)), LeaderEpoch(5)), "rule E1");
 }
 
-/// A check in which the first remaining replica has read its log without finding damage.
+/// A check in which all replicas have responded without finding damage.
 fn passed_check(image: &ClusterImage) -> LogCheck {
     let mut check = LogCheck::new(state(image));
-    let question = check.questions().remove(0);
-    check.note(&question, ReplicaHoles { with_files: 0..9, holes: Vec::new(), is_checked: true });
+    while let Some(question) = check.questions().pop() {
+        check.note(&question, ReplicaHoles { with_files: 0..9, holes: Vec::new(), is_checked: true });
+    }
     check
 }
 

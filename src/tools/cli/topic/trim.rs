@@ -10,7 +10,7 @@ use crate::admin::topic::trim::{self, Requests, Trimmed};
 use crate::admin::topic::usage::UsageQuery;
 use crate::cli::prelude::*;
 use crate::cli::terminal::input::can_confirm;
-use crate::client::admin::configs::{self, Resource};
+use crate::client::admin::configs::{self, ConfigValue, Resource};
 use crate::client::reports::{UNREADABLE_OFFSET, UNREADABLE_TAG};
 
 /// Options of `ketcd topic trim`.
@@ -94,7 +94,9 @@ async fn plan_trim(
         .await
         .unwrap_or_default();
 
-    let segment_bytes = segment_bytes(cluster, &args.topic).await;
+    // The user may not be allowed to read the settings. They are only needed for notes.
+    let settings = cluster.describe_configs(&Resource::Topic(args.topic.clone())).await.unwrap_or_default();
+    let segment_bytes = configs::number(&settings, "segment.bytes").map(|bytes| bytes as u64);
 
     let mut requests = Requests::new();
     let mut may_free_nothing = false;
@@ -122,13 +124,22 @@ async fn plan_trim(
             words::bytes(segment_bytes)
         );
     }
+    note_uncommitted_records(topic, &requests, &settings);
     Ok(requests)
 }
 
-/// `None` if the user may not read the topic's configuration.
-async fn segment_bytes(cluster: &mut Cluster, topic: &str) -> Option<u64> {
-    let configs = cluster.describe_configs(&Resource::Topic(topic.to_owned())).await.ok()?;
-    configs::number(&configs, "segment.bytes").map(|bytes| bytes as u64)
+/// With too few in-sync replicas the high watermark stands still, while the leader may go on taking records with `acks=1`. Kafka's protocol
+/// cannot delete those, so a leader that is full of them needs another step.
+fn note_uncommitted_records(topic: &MetadataResponseTopic, requests: &Requests, settings: &[ConfigValue]) {
+    let min_in_sync = configs::number(settings, "min.insync.replicas").unwrap_or(1) as usize;
+    let mut trimmed = topic.partitions.iter().filter(|it| requests.contains_key(&it.partition_index));
+    if trimmed.any(|it| it.isr_nodes.len() < min_in_sync.min(it.replica_nodes.len())) {
+        message!(
+            "note: too few replicas are in sync, so records that were written with acks=0 or acks=1 since then are not deleted. To delete \
+             those too, run `ketcd topic alter {} -c min.insync.replicas=1`, trim again, and then set it back to {min_in_sync}.",
+            name_of(topic)
+        );
+    }
 }
 
 /// Whether the records before `place` probably fill less than one segment. Kafka's protocol does not tell where segments end.

@@ -95,8 +95,8 @@ impl Reports {
 
         let problem = Message {
             fact: &format!("records of {partitions} are damaged: {}", first.reason),
-            consequence: "consumers of this replica stop there. It fetches the records again as soon as another replica can serve them, \
-                          and writes with acks=all can go on without it",
+            consequence: "consumers of this replica stop there. If another replica has the records, this one fetches them again, \
+                          but only when writes with acks=all do not need it",
             repair: &repair,
         }
         .of(ProblemKind::DamagedRecords, partitions_of(&holes));
