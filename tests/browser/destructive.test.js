@@ -106,9 +106,10 @@ test("each action needs the permission of its Kafka request, and is logged with 
   const session = { "ketcd-session": await page.evaluate(() => sessionStorage.session) };
   await page.close();
 
-  for (const { route, body, confirm } of ACTIONS) {
+  for (const { route, body, confirm, logged } of ACTIONS) {
     assert.equal((await broker.post(route, { ...body, confirm })).status, 403);
     assert.match(await (await broker.post(route, { ...body, confirm }, session)).text(), /ACLs do not allow user/);
+    await eventually(async () => assert.match(broker.log.text, new RegExp(`do not allow .* to ${logged}.* user="?ann`)));
   }
   await assertUntouched(broker);
 

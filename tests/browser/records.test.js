@@ -227,3 +227,27 @@ test("a tiered topic shows both tiers, and the records that are only in the stor
   await sees(page, "evicted");
   await page.close();
 });
+
+test("a button offers the records that have arrived since the table was loaded", async () => {
+  await broker.run("topic create growing");
+  await broker.produce("growing", [{ value: "first" }]);
+  const page = await open(`${broker.url}/#/topics/growing`);
+  await sees(page, "first");
+
+  await broker.produce("growing", [{ value: "second" }]);
+  await page.getByRole("button", { name: "Show new records" }).click();
+
+  await sees(page, /second.*first/s);
+  await page.close();
+});
+
+test("a narrow window shows the values beside long keys", async () => {
+  await broker.run("topic create keyed");
+  await broker.produce("keyed", [{ key: "0b0e3a52-5f0c-4c56-9d0a-0c1f6f1f3a77", value: "an order" }]);
+  const page = await open(`${broker.url}/#/topics/keyed`, { viewport: { width: 683, height: 800 } });
+  await sees(page, "an order");
+
+  const value = await page.locator("td.value").boundingBox();
+  assert.ok(value && value.x + 100 < 683, JSON.stringify(value));
+  await page.close();
+});

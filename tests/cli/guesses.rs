@@ -38,12 +38,13 @@ fn name_from_another_tool_gets_the_command_that_does_its_work() {
 }
 
 #[test]
-fn similar_spelling_never_suggests_what_deletes() {
+fn no_guess_gets_a_suggestion_that_deletes() {
     for (guess, deleting) in [
         ("group reset g", "delete"),
         ("group select g", "delete"),
         ("topic delte t", "delete"),
         ("topic trip t", "trim"),
+        ("topic purge t", "trim"),
         ("user default", "delete"),
         ("config reset", "unset"),
         ("cluster register", "unregister"),

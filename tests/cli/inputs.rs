@@ -95,7 +95,8 @@ fn whole_input_is_one_record_with_exactly_its_bytes() {
     std::fs::write(&file, b"\xff\xfe\0\r\n\n").unwrap();
 
     broker.run(&["topic", "produce", "t", "--whole", "-f", file.to_str().unwrap()]).ok();
-    let ended = broker.run_with(&["topic", "produce", "t", "--whole", "--key", "k"], "{\n  \"id\": 1\n}\n");
+    let ended = broker
+        .run_with(&["topic", "produce", "t", "--whole", "-f", "-", "--key", "k"], "{\n  \"id\": 1\n}\n");
     assert!(!ended.stderr.contains("warning"), "{ended:?}");
 
     let sizes = broker.run(&["topic", "consume", "t", "--from", "start", "-e", "-f", "%k:%S "]).ok();

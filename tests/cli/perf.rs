@@ -1,6 +1,7 @@
 //! What `ketcd perf` leaves in its topic.
 
-use harness::{Broker, eventually_blocking};
+use harness::{Broker, Process, eventually_blocking, program};
+use rustix::process::Signal;
 use serde_json::Value;
 
 const MIB: u64 = 1 << 20;
@@ -64,4 +65,19 @@ fn existing_topic_of_the_user_gets_no_bounds_and_no_advice_to_delete_it() {
     let report = run(&broker, "perf produce --topic orders --duration 10ms --warmup 0s --rate 100");
     assert!(report.ends_with("the records stay in topic orders\n"), "{report}");
     assert_eq!(listed(&broker)["retention_bytes"], -1);
+}
+
+#[test]
+fn interrupted_run_reports_what_it_leaves() {
+    let broker = Broker::start_ephemeral(&[]);
+    let command =
+        format!("perf produce --duration 1d --warmup 0s --rate 100 --timeout 1m -b {}", broker.bootstrap());
+    let mut perf = Process::new("perf", program::path(), &command.split(' ').collect::<Vec<_>>());
+    perf.spawn();
+    perf.wait_for_line(0, "1 s: ");
+
+    perf.signal(Signal::INT);
+
+    assert!(perf.wait().success());
+    perf.wait_for_line(0, "stay in topic ketcd-perf; delete it");
 }

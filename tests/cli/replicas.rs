@@ -93,3 +93,15 @@ fn replicas_and_leaders_move_to_chosen_brokers() {
         assert!(refused.code != 0 && refused.stderr.contains(words), "{arguments:?}: {refused:?}");
     }
 }
+
+#[test]
+fn topic_of_a_dev_cluster_is_spread_over_all_nodes() {
+    let brokers = Broker::start_dev(&["--nodes", "3", "--topic", "one:3:1"]);
+
+    let described = brokers.run(&["topic", "describe", "one", "-o", "json"]).json();
+    let partitions = described[0]["partitions"].as_array().unwrap();
+    let mut leaders: Vec<_> =
+        partitions.iter().map(|partition| partition["leader"].as_i64().unwrap()).collect();
+    leaders.sort_unstable();
+    assert_eq!(leaders, [1, 2, 3]);
+}

@@ -115,7 +115,11 @@ impl BrokerConn {
         let response = self.request(&request, HANDSHAKE_VERSION, self.timeout).await?;
         if response.error_code != 0 {
             let offered: Vec<&str> = response.mechanisms.iter().map(StrBytes::as_str).collect();
-            return Err(self.login_failed(mechanism, format!("the broker offers {}", offered.join(", "))));
+            let why = match offered.as_slice() {
+                [] => "this listener does not use SASL: check the port and security.protocol".to_owned(),
+                offered => format!("the broker offers {}", offered.join(", ")),
+            };
+            return Err(self.login_failed(mechanism, why));
         }
         Ok(())
     }

@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use futures_util::future::{LocalBoxFuture, try_join_all};
 
 use super::latencies::{Latencies, LatencySummary};
@@ -113,20 +114,26 @@ impl Run {
         }
     }
 
-    /// Drives the connections through warm-up and measured time, then drops them.
+    /// Drives the connections through warm-up and measured time, then drops them. `interrupted` ends both times early.
     pub fn measure<'a>(
         &'a self,
         plan: Plan,
         connections: Vec<LocalBoxFuture<'a, Outcome>>,
+        interrupted: LocalBoxFuture<'a, ()>,
     ) -> LocalBoxFuture<'a, Outcome<Measured>> {
         Box::pin(async move {
+            let interrupted = interrupted.shared();
             let time = async {
-                tokio::time::sleep(plan.warmup).await;
+                tokio::select! {
+                    () = tokio::time::sleep(plan.warmup) => {}
+                    () = interrupted.clone() => {}
+                }
                 let before = Sample::take(plan.pid, self.now())?;
                 self.measuring.set(true);
                 tokio::select! {
                     () = tokio::time::sleep(self.time(plan)) => {}
                     () = self.enough.notified() => {}
+                    () = interrupted.clone() => {}
                     () = self.report_progress(plan) => {}
                 }
                 self.measuring.set(false);

@@ -1,6 +1,6 @@
 //! Helps a user who guesses the name of a command. Common guesses work, and for the others the error names the right command.
 //!
-//! People run a suggestion without reading its help. So a command or an option that deletes is never suggested because of a similar spelling.
+//! People run a suggestion without reading its help. So a command or an option that deletes is never suggested.
 
 use std::ffi::OsString;
 
@@ -31,7 +31,7 @@ const OTHER_NAMES: &[(&str, &[&str], &str)] = &[
     ("ketcd", &["status", "info"], "cluster"),
     ("ketcd", &["send", "write", "publish", "pub"], "topic produce"),
     ("ketcd", &["read", "tail", "subscribe", "sub"], "topic consume"),
-    ("ketcd", &["topics"], "topic list"),
+    ("ketcd", &["topics", "ls"], "topic list"),
     ("ketcd", &["groups", "consumer-groups"], "group list"),
     ("ketcd", &["bench", "benchmark"], "perf produce"),
     ("topic", &["ls"], "topic list"),
@@ -40,7 +40,6 @@ const OTHER_NAMES: &[(&str, &[&str], &str)] = &[
     ("topic", &["add-partitions", "alter-config", "config", "edit", "set", "update"], "topic alter"),
     ("topic", &["send", "write", "publish"], "topic produce"),
     ("topic", &["read", "tail", "cat"], "topic consume"),
-    ("topic", &["purge", "empty", "truncate", "trim-prefix", "delete-records"], "topic trim"),
     ("group", &["ls"], "group list"),
     ("group", &["get", "info", "show", "members"], "group describe"),
     ("group", &["offsets"], "group lag"),

@@ -58,9 +58,8 @@ async fn empty_topic(
     visitor: Visitor,
     Json(ConfirmedTopic { topic, confirm }): Json<ConfirmedTopic>,
 ) -> ApiResult {
-    visitor.may_destroy()?;
-    visitor.may(Operation::Delete, ResourceType::Topic, &topic)?;
-    begin(&visitor, "empty a topic", &topic, &confirm)?;
+    let permission = || visitor.may(Operation::Delete, ResourceType::Topic, &topic);
+    begin(&visitor, "empty a topic", &topic, &confirm, permission)?;
 
     respond(visitor, async move |cluster| topic::trim::empty(cluster, &topic).await).await
 }
@@ -69,12 +68,12 @@ async fn delete_topic(
     visitor: Visitor,
     Json(ConfirmedTopic { topic, confirm }): Json<ConfirmedTopic>,
 ) -> ApiResult {
-    visitor.may_destroy()?;
     // As in Kafka, the permission on the cluster covers all topics.
-    if visitor.may(Operation::Delete, ResourceType::Cluster, CLUSTER).is_err() {
-        visitor.may(Operation::Delete, ResourceType::Topic, &topic)?;
-    }
-    begin(&visitor, "delete a topic", &topic, &confirm)?;
+    let permission = || {
+        let on_cluster = visitor.may(Operation::Delete, ResourceType::Cluster, CLUSTER);
+        on_cluster.or_else(|_| visitor.may(Operation::Delete, ResourceType::Topic, &topic))
+    };
+    begin(&visitor, "delete a topic", &topic, &confirm, permission)?;
 
     respond(visitor, async move |cluster| {
         for result in topics::delete(&mut cluster.first, std::slice::from_ref(&topic), &[]).await?.responses {
@@ -90,9 +89,8 @@ async fn alter_topic(
     visitor: Visitor,
     Json(ConfirmedSettings { topic, confirm, configs }): Json<ConfirmedSettings>,
 ) -> ApiResult {
-    visitor.may_destroy()?;
-    visitor.may(Operation::AlterConfigs, ResourceType::Topic, &topic)?;
-    begin(&visitor, "change the settings of a topic", &topic, &confirm)?;
+    let permission = || visitor.may(Operation::AlterConfigs, ResourceType::Topic, &topic);
+    begin(&visitor, "change the settings of a topic", &topic, &confirm, permission)?;
 
     respond(visitor, async move |cluster| {
         let changes = configs.iter().map(|(key, value)| (key.as_str(), value.as_deref()));
@@ -106,10 +104,9 @@ async fn delete_group(
     visitor: Visitor,
     Json(ConfirmedGroup { group, confirm }): Json<ConfirmedGroup>,
 ) -> ApiResult {
-    visitor.may_destroy()?;
-    visitor.may(Operation::Delete, ResourceType::Group, &group)?;
+    let permission = || visitor.may(Operation::Delete, ResourceType::Group, &group);
+    begin(&visitor, "delete a group", &group, &confirm, permission)?;
     check_groups_exist(&visitor, &group)?;
-    begin(&visitor, "delete a group", &group, &confirm)?;
 
     respond(visitor, async move |cluster| {
         let offsets = group::delete::delete(cluster, &group, false).await?;
@@ -118,14 +115,28 @@ async fn delete_group(
     .await
 }
 
-/// Checks the confirmation, and logs the action. The line comes before the action, because a closed tab ends the request but not its effect.
-fn begin(visitor: &Visitor, action: &str, name: &str, confirm: &str) -> Result<(), HttpFailure> {
+/// Checks the setting, the permission and the confirmation, and logs the action or its refusal. The line comes before the action, because a
+/// closed tab ends the request but not its effect.
+fn begin(
+    visitor: &Visitor,
+    action: &str,
+    name: &str,
+    confirm: &str,
+    permission: impl FnOnce() -> Result<(), HttpFailure>,
+) -> Result<(), HttpFailure> {
+    visitor.may_destroy()?;
+
+    let user = visitor.user.as_deref();
+    let address = visitor.address;
+    let logged_name = shortened(name, LOGGED_CHARS_MAX);
+    if let Err(refusal) = permission() {
+        info!(user, %address, name = logged_name.as_ref(), "the ACLs do not allow a user of the web UI to {action}");
+        return Err(refusal);
+    }
+
     if confirm != name {
         return Err(Error::invalid(format!("nothing was done: type the name {name:?} to confirm")).into());
     }
-
-    let name = shortened(name, LOGGED_CHARS_MAX);
-    let user = visitor.user.as_deref();
-    info!(user, address = %visitor.address, name = name.as_ref(), "a user of the web UI asks to {action}");
+    info!(user, %address, name = logged_name.as_ref(), "a user of the web UI asks to {action}");
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! Bounds the records that a run leaves in the default topic, and tells the user where they are.
 //!
-//! A run of ten seconds can write several gigabytes. The default topic gets a retention by size, which also limits a long or an interrupted
+//! A run of ten seconds can write several gigabytes. The default topic gets a retention by size, which also limits a long or a killed
 //! run. Brokers apply it only every five minutes, so a run that ends also deletes its older records itself.
 
 use std::collections::BTreeMap;
@@ -33,7 +33,6 @@ impl Leftovers {
         let is_default = args.topic == DEFAULT_TOPIC;
         let is_own = is_default || cluster.topic(&args.topic).await.is_err();
         let topic = setup::topic(cluster, args).await?;
-        message!("writing to topic {}", args.topic);
 
         let mut is_bounded = false;
         if is_default {
@@ -44,6 +43,13 @@ impl Leftovers {
                 }
             }
         }
+
+        let kept = if is_bounded {
+            format!("the last {} of each partition", words::bytes(KEPT_BYTES))
+        } else {
+            "all records".to_owned()
+        };
+        message!("writing to topic {}, which will keep {kept}", args.topic);
         Ok(Self { topic, is_bounded, is_own })
     }
 

@@ -5,6 +5,7 @@ use futures_util::future::LocalBoxFuture;
 use super::leftovers::Leftovers;
 use super::setup::RunArgs;
 use crate::cli::prelude::*;
+use crate::cli::signals::StopSignals;
 use crate::client::admin::topics;
 use crate::perf::latencies::round;
 use crate::perf::run::{Measured, Plan, Run};
@@ -166,7 +167,12 @@ pub async fn measure(
         pid: args.pid,
         progress: |seconds, totals| message!("{seconds} s: {} records", totals.records),
     };
-    let Measured { totals, before, after } = run.measure(plan, connections).await?;
+    // Ctrl-C only shortens the run, so that it still reports its figures and deletes its older records.
+    let mut signals = StopSignals::new()?;
+    let interrupted = Box::pin(async move {
+        signals.recv().await;
+    });
+    let Measured { totals, before, after } = run.measure(plan, connections, interrupted).await?;
 
     let mut report = Report::new(command, cluster.address(), settings, totals, &before, &after);
     report.topic.clone_from(&args.topic);

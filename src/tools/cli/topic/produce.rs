@@ -31,7 +31,7 @@ pub struct ProduceArgs {
     /// Name of the topic
     #[arg(value_name = "TOPIC")]
     topic: String,
-    /// Read lines from a file instead of stdin
+    /// Read from this file instead of stdin; - also means stdin
     #[arg(short = 'f', long, value_name = "FILE")]
     file: Option<String>,
     /// Write the whole file or stdin as one record, with its line breaks
@@ -143,10 +143,10 @@ pub async fn run(args: ProduceArgs) -> Outcome {
         Producer::open(connect(&args.common.connect).await?, &settings).await?.with_encoding(encoding);
     let input = args.open_input()?;
 
-    let size_bytes = read::size_of_file(Path::new(args.file.as_deref().unwrap_or("/dev/stdin")));
+    let size_bytes = read::size_of_file(args.path().unwrap_or(Path::new("/dev/stdin")));
     // No meter while the records are typed on a terminal.
     let is_watched = std::io::stderr().is_terminal() && !std::io::stdin().is_terminal();
-    let mut meter = Meter::start("produced", args.file.is_some() || is_watched);
+    let mut meter = Meter::start("produced", args.path().is_some() || is_watched);
     let mut show =
         |sent: Sent| meter.show(sent.records, sent.bytes, size_bytes.map(|size| (sent.input_bytes, size)));
     let written = producer.write_lines(input, args.line_format(), &mut show).await?;
@@ -187,8 +187,13 @@ impl ProduceArgs {
         }
     }
 
+    /// The input file, or `None` for stdin.
+    fn path(&self) -> Option<&Path> {
+        self.file.as_deref().filter(|file| *file != "-").map(Path::new)
+    }
+
     fn open_input(&self) -> Outcome<Box<dyn Read + Send>> {
-        Ok(match self.file.as_deref().map(Path::new) {
+        Ok(match self.path() {
             Some(path) => Box::new(read::open(path).map_err(|error| Error::cannot_read(path, &error))?),
             None => {
                 if std::io::stdin().is_terminal() {
@@ -211,7 +216,7 @@ impl ProduceArgs {
             key: self.key.clone().map(String::into_bytes),
             null: self.null,
             is_whole: self.whole,
-            is_typed: self.file.is_none() && std::io::stdin().is_terminal(),
+            is_typed: self.path().is_none() && std::io::stdin().is_terminal(),
             warn: Some(|text| message!("warning: {text}")),
         }
     }

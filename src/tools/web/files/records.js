@@ -43,6 +43,8 @@ class Search {
   undecoded = null;
   /** What it has found does not fit to what would follow. */
   isOutdated = false;
+  /** The sum of the topic's end offsets when the search began. @type {number | undefined} */
+  sumOfEnds;
 
   /** @param {string} topic */
   constructor(topic) {
@@ -102,6 +104,11 @@ class Search {
     }
   }
 
+  /** Whether the page has the records that were the newest when the search began, and gets no later ones. */
+  get startsAtEnd() {
+    return this.goesBack && this.edges.previous === null && !this.live;
+  }
+
   /** From a position the records stand in their order. */
   get showsNewestFirst() {
     return this.query.from === null || this.live;
@@ -121,9 +128,11 @@ function hasPartitionBack(now, before) {
   return missing(before).some((index) => !missing(now).includes(index));
 }
 
-/** @param {string} topic @param {() => void} reload @returns {Tab} */
-export function records(topic, reload) {
+/** @param {{ name: string, sumOfEnds: number }} summary @param {() => void} reload @returns {Tab} */
+export function records(summary, reload) {
+  const topic = summary.name;
   let search = new Search(topic);
+  const showNew = h("button", { type: "button", class: "small", hidden: true }, "Show new records");
   const common = { key: "text", value: "text" };
   const withSchema = new Set();
   const choices = choicesForm();
@@ -132,9 +141,11 @@ export function records(topic, reload) {
   const produce = produceAction(topic, restart);
   // The same choices again show what is new.
   choices.addEventListener("submit", restart);
+  showNew.addEventListener("click", restart);
 
   function restart() {
     search = new Search(topic);
+    showNew.hidden = true;
     show(list);
     reload();
   }
@@ -159,12 +170,15 @@ export function records(topic, reload) {
   }
 
   return {
-    elements: [choices, list],
+    elements: [choices, showNew, list],
     actions: [produce],
     needsLogin: true,
     async load() {
       choices.hidden = Boolean(loginHint(""));
       if (choices.hidden) return Infinity;
+
+      search.sumOfEnds ??= summary.sumOfEnds;
+      showNew.hidden = !search.startsAtEnd || summary.sumOfEnds <= search.sumOfEnds;
       if (search.isComplete && search.live) await search.updateTransactions();
       if (!search.isComplete || search.live) await search.advance();
       return !search.isComplete ? SEARCH_PAUSE_MS : search.live ? LIVE_PAUSE_MS : Infinity;

@@ -82,15 +82,25 @@ class Summary {
       "Replication factor": factor,
       Id: id,
     });
-    return [figures, refusedWrites(partitions)];
+    return [figures, partitionProblems(partitions)];
+  }
+
+  /** Grows with each record that is written to the topic. */
+  get sumOfEnds() {
+    return sum(this.topic?.partitions ?? [], (it) => it.end_offset ?? 0);
   }
 }
 
 /** @param {Partition[]} partitions */
-function refusedWrites(partitions) {
+function partitionProblems(partitions) {
   const refusing = partitions.filter((it) => it.under_min_isr).length;
-  const cause = "fewer replicas are in sync than min.insync.replicas asks for; see ketcd cluster health";
-  return refusing > 0 && problems([`writes with acks=all are refused in ${count(refusing, "partition")}: ${cause}`]);
+  if (refusing > 0) {
+    const cause = "fewer replicas are in sync than min.insync.replicas asks for; see ketcd cluster health";
+    return problems([`writes with acks=all are refused in ${count(refusing, "partition")}: ${cause}`]);
+  }
+
+  const behind = partitions.filter((it) => it.isr.length < it.replicas.length).length;
+  return behind > 0 && problems([`replicas are out of sync in ${count(behind, "partition")}; see ketcd cluster health`]);
 }
 
 /** @param {string} name @param {string | undefined} chosen The tab that the address names. @param {() => void} reload @returns {View} */
@@ -134,7 +144,7 @@ export function topic(name, chosen, reload) {
 function tabOf(chosen, summary, refresh) {
   if (chosen === "partitions") return partitionsTab(summary);
   if (chosen === "groups") return groupsTab(summary.name);
-  return chosen === "settings" ? settingsTab(summary.name, refresh) : records(summary.name, refresh);
+  return chosen === "settings" ? settingsTab(summary.name, refresh) : records(summary, refresh);
 }
 
 /** @param {Summary} summary @returns {Tab} */

@@ -133,8 +133,9 @@ pub async fn run(mut args: DevArgs, web_ui: WebUi) -> Outcome {
         args.port.get_or_insert(0);
         args.ephemeral = args.data.is_none();
     }
-    if !args.is_for_tests() && !args.topics.is_empty() {
-        // The brokers keep trying to create these. In tests, the supervisor creates them.
+    if !args.is_for_tests() && args.nodes.is_none_or(|count| count < 2) && !args.topics.is_empty() {
+        // The broker keeps trying to create these. In a cluster, the supervisor creates them when all nodes have joined, because the
+        // first node would give all replicas to itself.
         args.set.push(("create.topics".to_owned(), std::mem::take(&mut args.topics).join(",")));
     }
     args.check_data()?;

@@ -32,6 +32,8 @@ const SAME_SIGNAL_WITHIN: Duration = Duration::from_millis(200);
 
 pub struct Supervisor {
     topics: Vec<InitialTopic>,
+    /// Tests must not run without their topics. A person only gets a warning.
+    needs_topics: bool,
     prints_json: bool,
     signals: Signals,
     /// Gets one message at the end of the input, if that stops the brokers.
@@ -64,7 +66,15 @@ impl Supervisor {
         }
 
         let signals = Signals::listen(signals)?;
-        Ok(Self { topics, prints_json: args.output.is_some(), signals, end_of_input, command, ended: None })
+        Ok(Self {
+            topics,
+            needs_topics: args.is_for_tests(),
+            prints_json: args.output.is_some(),
+            signals,
+            end_of_input,
+            command,
+            ended: None,
+        })
     }
 
     /// Waits for a reason to stop, and returns its name.
@@ -78,9 +88,13 @@ impl Supervisor {
     /// Gives the brokers to their user, and returns when they are to stop.
     pub async fn serve(&mut self, ready: &Ready, screen: &str) -> Outcome {
         let topics = std::mem::take(&mut self.topics);
+        let needs_topics = self.needs_topics;
         let has_command = self.command.is_some();
         let prepared = async {
-            ready.create_topics(&topics).await?;
+            match ready.create_topics(&topics).await {
+                Err(error) if !needs_topics => message!("warning: {error}"),
+                created => created?,
+            }
             // Without a shell, as in a small image, only signals from the keyboard are known to reach the command.
             Outcome::Ok(if has_command { GroupSignals::listen(&PASSED_ON).await.ok() } else { None })
         };
