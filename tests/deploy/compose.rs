@@ -52,7 +52,11 @@ fn three_voters_are_one_cluster_that_survives_the_loss_of_each_and_a_restart_of_
 
     services.ok("kill $(pid 1) $(pid 2) $(pid 3) && wait $(pid 1) && wait $(pid 2) && wait $(pid 3)");
     // A start with wrong settings is refused, and leaves nothing in the way.
-    services.fails(&format!("(export {ONE_VOTER}; up 1; wait $(pid 1))"), 78, "etcd holds cluster none");
+    services.fails(
+        &format!("(export {ONE_VOTER}; up 1; wait $(pid 1))"),
+        78,
+        "etcd has no cluster of this name",
+    );
     services.ok("up 1; up 2; up 3; healthy 2");
     let consumer = "kafka-console-consumer --bootstrap-server kafka2:9092 --topic orders --from-beginning --max-messages 3";
     services.ok(&format!(r#"test "$({consumer} | xargs)" = '1 2 3'"#));

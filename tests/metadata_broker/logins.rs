@@ -88,6 +88,6 @@ async fn token_from_a_longer_raft_log_is_replaced(server: &mut Server) {
     enable_auth(server).await;
     proxy.heal();
 
-    let has_read = |why: String| why.contains("etcd holds cluster none");
+    let has_read = |why: String| why.contains("etcd has no cluster of this name");
     broker.until("a response", |metadata| metadata.session().why.is_some_and(has_read)).await;
 }

@@ -84,7 +84,7 @@ async fn broker_returns_with_its_etcd_after_another_one_was_there(server: &mut S
     let folder = directory();
     let empty = EmbeddedEtcd::start(embedded_options(folder.path(), server.port())).await.unwrap();
     let is_refused = |metadata: &Metadata| {
-        metadata.session().why.is_some_and(|why| why.contains("etcd holds cluster none"))
+        metadata.session().why.is_some_and(|why| why.contains("etcd has no cluster of this name"))
     };
     broker.until("its refusal", is_refused).await;
     assert!(broker.metadata.is_fenced());

@@ -62,7 +62,7 @@ async fn health_warns_if_the_user_may_not_compact_a_dedicated_etcd() {
         let health = root.run(&["cluster", "health"]);
         let is_warned =
             health.stdout.contains("  warning: broker 2: etcd.dedicated is set, but etcd does not let");
-        (health.code == 0 && is_warned && health.stdout.lines().count() == 2)
+        (health.code == 0 && is_warned && health.stdout.matches("warning:").count() == 1)
             .then_some(())
             .ok_or(health.stdout)
     })

@@ -120,9 +120,10 @@ pub enum MetadataError {
     },
     /// The cluster id in etcd differs from the one on this node's disks.
     #[error(
-        "etcd holds cluster {found}, this broker belongs to cluster {expected}. Check etcd.endpoints and cluster.name. If etcd has lost \
-         its data, run `ketcd meta restore DIR` with the brokers' first log directories, and for an embedded etcd with `--data DIR`. \
-         After `ketcd adopt`, run `ketcd meta copy`. For a new cluster, use empty data directories"
+        "etcd {}, but this broker belongs to cluster {expected}. Check etcd.endpoints and cluster.name. If etcd has lost its data, leave \
+         running brokers running, and restore it with `ketcd meta restore DIR`: see docs/disaster-recovery.md#etcd-is-lost. If you have just \
+         run `ketcd adopt`, run `ketcd meta copy`. A new cluster needs other log directories",
+        if found == "none" { "has no cluster of this name".to_owned() } else { format!("holds cluster {found}") }
     )]
     ClusterIdMismatch {
         /// The id on this node's disks.

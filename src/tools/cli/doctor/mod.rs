@@ -289,7 +289,8 @@ async fn write_and_read(report: &mut Report, cluster: &mut Cluster, topic: Optio
             let partitions = i32::try_from(brokers).unwrap_or(1);
             // Its records have no keys, and the cluster's default may be compaction.
             let policy = [("cleanup.policy".to_owned(), "delete".to_owned())];
-            setup::ensure(cluster, new_topic(&own, partitions, -1, &policy)).await
+            let created = setup::ensure(cluster, new_topic(&own, partitions, -1, &policy)).await;
+            created.map_err(|error| error.help("to test with an existing topic instead, add --topic NAME"))
         }
     };
     let found = found.map_err(|error| {

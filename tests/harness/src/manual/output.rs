@@ -12,8 +12,10 @@ static CHANGING: LazyLock<Vec<(Regex, &str)>> = LazyLock::new(|| {
     let patterns = [
         (r"\d{4}-?\d\d-?\d\d[T ][\d:.]+Z?|\b\d{13}\b", "TIME"),
         (r"[0-9a-f]{32,}", "ID"),
-        (r#"(^|[ "=/.])[\w-]{22}($|[ ",/.])"#, "${1}ID${2}"),
+        (r#"(^|[ "=/.])[\w-]{22}($|[ ",/.:])"#, "${1}ID${2}"),
         (r"\b([\d.]+ ?(µs|ms|s|m|h|d)\b ?)+", "DURATION "),
+        // `ketcd group lag` adds this only after a second.
+        (r"\(DURATION behind\)", ""),
         (r"\b[\d.,]+ (B|KiB|MiB|GiB|TiB)\b", "SIZE"),
         (r":\d{5}\b", ":PORT"),
     ];

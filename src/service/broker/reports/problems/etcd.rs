@@ -30,12 +30,21 @@ impl Reports {
     /// Without them, `ketcd meta restore` would write the metadata where no broker reads it.
     fn restore_options(&self) -> String {
         let etcd = &self.cx.broker_config().etcd;
-        match &etcd.endpoints {
-            EtcdEndpoints::Servers(endpoints) => {
-                format!("--etcd {} --prefix {}", endpoints.join(","), etcd.prefix)
-            }
-            EtcdEndpoints::Embedded { .. } => format!("--data DIR --prefix {}", etcd.prefix),
+        let EtcdEndpoints::Servers(endpoints) = &etcd.endpoints else {
+            return format!("--data DIR --prefix {}", etcd.prefix);
+        };
+
+        let mut options = format!("--etcd {} --prefix {}", endpoints.join(","), etcd.prefix);
+        if etcd.tls_ca.is_some() {
+            options += " --ca FILE";
         }
+        if etcd.tls_identity.is_some() {
+            options += " --cert FILE --key FILE";
+        }
+        if etcd.credentials.is_some() {
+            options += " --user NAME";
+        }
+        options
     }
 
     /// Number of replicas on this broker that have newer leader epochs than etcd, and wait until an operator accepts that.
@@ -66,7 +75,7 @@ fn refused_state(session: &SessionState, restore_options: &str) -> Problem {
         fact: "this broker refuses the metadata in etcd",
         consequence: "fetch and produce with acks=all go on while the in-sync replicas run, unless other brokers take over. \
                       Changes and failovers wait",
-        repair: &format!("{why}. Give the command these options: `{restore_options}`"),
+        repair: &format!("{why}. `ketcd meta restore` needs these options: `{restore_options}`"),
     }
     .of(kind, 1)
 }
@@ -82,7 +91,7 @@ fn unreachable(session: &SessionState, outage: Duration) -> Problem {
                        Changes and failovers wait until etcd is back";
     }
 
-    let repair = "check etcd and this broker's link to it: `etcdctl endpoint status --cluster`. If etcd refuses the login or a \
+    let repair = "do not restart brokers. Check etcd and this broker's link to it: `etcdctl endpoint status --cluster`. If etcd refuses the login or a \
                   permission, correct etcd.password or the role of etcd.user. Do that for all brokers at the same time";
     Message { fact: &fact, consequence, repair }.of(ProblemKind::EtcdUnreachable, 1)
 }
@@ -288,7 +297,7 @@ mod tests {
     #[test]
     fn refused_etcd_is_not_called_unreachable_and_its_restore_names_the_cluster() {
         for (outage, kind) in [(Some(30), ProblemKind::EtcdUnreachable), (None, ProblemKind::Fenced)] {
-            let why = Some("etcd holds cluster none. Run `ketcd meta restore DIR`".to_owned());
+            let why = Some("etcd has no cluster of this name. Run `ketcd meta restore DIR`".to_owned());
             let session = SessionState { why, is_refused: true, ..session(outage, true) };
 
             let options = || "--prefix /ketcd/prod".to_owned();

@@ -215,7 +215,11 @@ async fn check_default_name(stored: &StoredCluster, cluster_id: &str, args: &Res
 fn print_not_compared(source: Option<&Source>, args: &RestoreArgs, error: &MetadataError) {
     match source {
         Some(source) => {
-            message!("It was not compared with the etcd at {}: {error}", args.etcd.endpoints());
+            message!(
+                "The backup is readable. It was not compared with the etcd at {}: {error}",
+                args.etcd.endpoints()
+            );
+            message!("If that etcd runs, check the options --ca and --user.");
             source.print_next_step(&ClusterImage::default(), args);
         }
         None => message!("Nothing was written. The metadata under {} cannot be read: {error}", args.place()),

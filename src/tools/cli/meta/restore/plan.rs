@@ -13,7 +13,7 @@ use crate::metadata::restore::held;
 use crate::tier::Marker;
 
 /// What the brokers do about changes that only they have seen.
-const BROKERS_COMPARE: &str = "Brokers compare it with their own copies, if they have any. Where those have a longer retention or fewer permissions, their values apply: see ketcd cluster health.";
+const BROKERS_COMPARE: &str = "If a broker has seen a longer retention or fewer permissions, those stay in force, and ketcd cluster health says so.";
 
 const BUCKET_NOT_COMPARED: &str = "If the brokers' disks went back too, an older retention can delete records in the bucket: run ketcd meta restore URL --replace --take-over instead.";
 
@@ -59,7 +59,7 @@ impl RestorePlan {
             }
             Action::AcceptEtcd => {
                 message!(
-                    "This accepts the metadata that the etcd has. The logs of topics that it lacks become stray logs. {BROKERS_COMPARE}"
+                    "This accepts the metadata that the etcd has. If that metadata lacks a topic, the brokers keep its logs as strays. {BROKERS_COMPARE}"
                 );
                 if self.present.image.store_id().is_some() {
                     message!("{BUCKET_NOT_COMPARED}");
@@ -148,7 +148,7 @@ async fn write(source: Source, stored: &StoredCluster, present: &TargetState, ar
 fn print_changes(present: &TargetState, backup: &Backup, args: &RestoreArgs) {
     if present.image.cluster_id.is_empty() {
         message!(
-            "This etcd does not have the cluster, so there is nothing to compare the backup with. The logs of topics that it lacks become stray logs. {BROKERS_COMPARE}"
+            "This etcd does not have the cluster, so there is nothing to compare the backup with. If the backup lacks a topic, the brokers keep its logs as strays. {BROKERS_COMPARE}"
         );
         message!(
             "The metadata goes under {}. --cluster must be the cluster.name of the brokers.",
@@ -177,7 +177,9 @@ fn print_changes(present: &TargetState, backup: &Backup, args: &RestoreArgs) {
 
 /// Even a restore that changes no setting can stop partitions that are served now.
 fn print_waits(restored: &ClusterImage) {
-    message!("All leaders are elected again. While a broker is offline, some partitions wait for it.");
+    message!(
+        "After a restore, all leaders are elected again. While a broker is offline, some partitions wait for it."
+    );
     if restored.store_id().is_some() {
         message!("Tiered partitions serve no client until the object store responds.");
     }
