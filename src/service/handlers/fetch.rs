@@ -360,6 +360,7 @@ impl<'a> ResponseBuilder<'a> {
         {
             partition.log_start_offset = start.get();
             partition.high_watermark = end.get();
+            partition.lost_from = error.lost_from.map_or(-1, Offset::get);
         }
     }
 }

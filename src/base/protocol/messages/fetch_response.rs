@@ -62,6 +62,8 @@ message! {
         pub has_missed_removals: bool [12+, tag 10001],
         /// ketcd only: for a follower that fetches before it, the offset up to which the log is compacted.
         pub cleaned_end: i64 [12+, tag 10002],
+        /// ketcd only: for a follower that is out of range, the records from this offset to the log start were lost, and not deleted.
+        pub lost_from: i64 [12+, tag 10003] = -1,
     }
 
     #[derive(Copy)]

@@ -167,13 +167,15 @@ pub struct FetchError {
     pub leader: Option<(BrokerId, LeaderEpoch)>,
     /// Start and end of the log, if the requested offset is outside of it.
     pub bounds: Option<(Offset, Offset)>,
+    /// With `bounds`: the records from this offset to the start of the log were lost, and not deleted.
+    pub lost_from: Option<Offset>,
     /// The error does not end the wait of the fetch. The store may be away for long, and clients would repeat their fetches without a pause.
     pub can_wait: bool,
 }
 
 impl From<ErrorCode> for FetchError {
     fn from(code: ErrorCode) -> Self {
-        Self { code, leader: None, bounds: None, can_wait: false }
+        Self { code, leader: None, bounds: None, lost_from: None, can_wait: false }
     }
 }
 

@@ -235,7 +235,9 @@ impl<'a> Reader<'a> {
         source: Source,
     ) -> Result<Step, FetchError> {
         let from = Offset::new(one.asked.fetch_offset).ok_or_else(|| out_of_range(partition))?;
-        let redirection = self.check_position(partition, &one.asked, from, source)?;
+        let redirection = self
+            .check_position(partition, &one.asked, from, source)
+            .map_err(|error| with_lost_start(error, partition))?;
         let data = self.offsets_of(partition);
         if let Some(content) = redirection {
             one.outcome = Ok(PartitionData { content, ..data });
@@ -449,6 +451,13 @@ fn out_of_range(partition: &Partition) -> FetchError {
         bounds: Some((log.log_start_offset(), log.log_end_offset())),
         ..ErrorCode::OffsetOutOfRange.into()
     }
+}
+
+/// A follower that begins again at the leader's log start must learn of a loss before it. When it leads, it must not treat the consumers
+/// there as out of range.
+#[cold]
+fn with_lost_start(error: FetchError, partition: &Partition) -> FetchError {
+    FetchError { lost_from: error.bounds.and_then(|(start, _)| partition.lost_before(start)), ..error }
 }
 
 /// Reads records of either tier and, for `read_committed`, the aborted transactions among them.

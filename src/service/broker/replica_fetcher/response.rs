@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::log::{AppendError, Diverged, LeaderCompaction, Log, RemovalReason, Unusable};
+use crate::log::{AppendError, Diverged, LeaderCompaction, Log, Missing, RemovalReason, Unusable};
 use crate::protocol::error::ErrorCode;
 use crate::protocol::messages::fetch_response::{EpochEndOffset, FetchedPartition};
 use crate::protocol::records::batch;
@@ -281,7 +281,12 @@ fn out_of_range(
                 failed(FetchFailure::Refused(ErrorCode::OffsetOutOfRange))
             }
         }
-        OutOfRange::StartAt(start) => restart(partition, follower_state.epoch, start),
+        OutOfRange::StartAt(start) => {
+            if let Some(from) = Offset::new(response.lost_from).filter(|from| *from < start) {
+                partition.note_lost_start(Missing { from, to: start });
+            }
+            restart(partition, follower_state.epoch, start)
+        }
         OutOfRange::TruncateTo(end) => truncate(partition, follower_state, end),
         OutOfRange::Retry => failed(FetchFailure::Refused(ErrorCode::OffsetOutOfRange)),
     }

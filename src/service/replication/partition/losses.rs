@@ -320,10 +320,20 @@ impl Partition {
         if start < leader_start
             && leader_start.get() <= holes::end_of_missing_files(start.get(), &self.log.holes())
         {
-            self.losses
-                .change(self.id(), |losses| losses.add_lost_start(Missing { from: start, to: leader_start }));
-            self.losses.store_requested.notify_one();
+            self.note_lost_start(Missing { from: start, to: leader_start });
         }
+    }
+
+    /// Notes, as a follower, that no replica has these oldest records.
+    pub fn note_lost_start(&self, missing: Missing) {
+        self.losses.change(self.id(), |losses| losses.add_lost_start(missing));
+        self.losses.store_requested.notify_one();
+    }
+
+    /// The first of the lost offsets, if the log has lost the records just before `start`.
+    pub fn lost_before(&self, start: Offset) -> Option<Offset> {
+        let lost = self.losses.read(self.id(), |losses| losses.lost_start)?;
+        (lost.to == start).then_some(lost.from)
     }
 
     /// Whether only lost records lie between the offset `from` and the first record. A consumer there reads on: as out of range, most would

@@ -108,6 +108,19 @@ async fn lost_start_of_an_only_replica_is_known_after_a_kill() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replica_that_is_added_after_a_lost_start_knows_it_when_it_leads() {
+    let Some(mut brokers) = Brokers::filled(&[1], &SMALL_SEGMENTS).await else { return };
+    let second = base_of_second_segment(&brokers);
+    brokers.restart_all_after(|it| fs::remove_file(&it.files(1, "t-0", ".log")[0]).unwrap()).await;
+    until_consumer_at_offset_1_reads_on_at(&brokers, second).await;
+
+    brokers.until_command("topic reassign t 0=1,2 --wait", 0, "").await;
+    assert!(brokers.stop(1).success());
+
+    until_consumer_at_offset_1_reads_on_at(&brokers, second).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn consumer_is_out_of_range_if_no_record_follows_the_removed_segments() {
     let Some(mut brokers) = Brokers::filled(&[1], &[]).await else { return };
     brokers
