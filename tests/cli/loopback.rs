@@ -79,7 +79,7 @@ fn broker_starts_and_warns_if_its_port_is_taken_on_ipv6() {
 
 #[test]
 fn listener_stays_on_ipv4_without_the_setting() {
-    let broker = Broker::start_ephemeral(&["--set", "listeners.loopback.ipv6=false"]);
+    let broker = Broker::start_ephemeral(&["--set", "loopback.ipv6.enable=false"]);
 
     assert!(TcpStream::connect(on_ipv6(&broker.bootstrap())).is_err());
 }

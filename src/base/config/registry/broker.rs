@@ -61,7 +61,7 @@ keys! {
         advertised_listeners: Vec<AdvertisedListener> = "advertised.listeners (list not-empty high see=listeners)", set_later;
         /// Let each listener on 127.0.0.1 also listen on ::1, because localhost may mean both addresses. For ACLs and quotas, a client on
         /// ::1 then has the address 127.0.0.1.
-        listeners_loopback_ipv6: bool = "listeners.loopback.ipv6 = false (boolean ketcd see=listeners)";
+        listeners_loopback_ipv6: bool = "loopback.ipv6.enable = false (boolean ketcd see=listeners)";
         /// Names of listeners whose advertised addresses the broker checks by connecting to them. It reports a problem while such a connection is refused, for example at a node port that has no Service.
         checked_listeners: Vec<String> = "advertised.listeners.checked (list ketcd see=advertised.listeners)";
         /// How this broker connects to other brokers.

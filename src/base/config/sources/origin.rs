@@ -48,7 +48,7 @@ impl Mode {
                 ("etcd.endpoints", "embedded"),
                 ("etcd.embedded.listen", "127.0.0.1:9292"),
                 ("listeners", "PLAINTEXT://127.0.0.1:9092"),
-                ("listeners.loopback.ipv6", "true"),
+                ("loopback.ipv6.enable", "true"),
                 ("log.dirs", "./ketcd-data"),
                 ("offsets.topic.num.partitions", "3"),
                 ("offsets.topic.replication.factor", "1"),
