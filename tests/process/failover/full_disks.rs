@@ -152,6 +152,12 @@ async fn trim_works_while_a_new_leader_cannot_tell_its_end() {
     )
     .ok();
 
+    // After the kill, the leader knows only the high watermark that it has stored.
+    let checkpoint = cluster.disks[0].path().join("log/replication-offset-checkpoint");
+    let is_stored = async || {
+        std::fs::read_to_string(&checkpoint).is_ok_and(|text| text.contains(&format!("t 0 {RECORDS}\n")))
+    };
+    eventually("the high watermark is stored", is_stored).await;
     cluster.brokers.kill(1);
     cluster.brokers.restart(1).await;
     eventually("the leader refuses to tell its end", async || {
@@ -162,12 +168,14 @@ async fn trim_works_while_a_new_leader_cannot_tell_its_end() {
     .await;
 
     let trim = |before: &str| {
-        run(&cluster.brokers, 1, &format!("topic trim t --before {before} --yes --timeout 100s -o json"))
-            .json()
+        let command = format!("topic trim t --before {before} --yes --timeout 100s -o json");
+        run(&cluster.brokers, 1, &command).json()[0]["start_offset"].as_i64().unwrap()
     };
-    assert_eq!(trim("1d")[0]["start_offset"], 0);
-    assert_eq!(trim("-5")[0]["start_offset"], RECORDS - 5);
-    assert_eq!(trim("0s")[0]["start_offset"], RECORDS);
+    // The full followers go online when their leader dies. They may have room for the last record, which is then committed.
+    let ends = [RECORDS, RECORDS + 1].map(i64::from);
+    assert_eq!(trim("1d"), 0);
+    assert!(ends.contains(&(trim("-5") + 5)));
+    assert!(ends.contains(&trim("0s")));
     until_health(&cluster.brokers, "the cluster is healthy", |health| health.contains("  healthy")).await;
 }
 

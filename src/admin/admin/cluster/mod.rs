@@ -277,8 +277,12 @@ fn state_of(seen: &ClusterSnapshot, id: i32) -> &'static str {
 
 /// Names of the partitions for which `matches` is true.
 fn places(seen: &ClusterSnapshot, matches: impl Fn(&str, &MetadataResponsePartition) -> bool) -> Vec<String> {
+    // A message names only the first few, which should be the user's own, and the same ones each time.
+    let mut topics: Vec<_> = seen.metadata.topics.iter().collect();
+    topics.sort_by_cached_key(|topic| (topic.is_internal, name_of(topic)));
+
     let mut places = Vec::new();
-    for topic in &seen.metadata.topics {
+    for topic in topics {
         let name = name_of(topic);
         let found = topic.partitions.iter().filter(|partition| matches(&name, partition));
         places.extend(found.map(|partition| format!("{name}-{}", partition.partition_index)));

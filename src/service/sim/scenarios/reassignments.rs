@@ -17,19 +17,51 @@ impl World {
 
 #[test]
 fn fewer_replicas_wait_for_the_dead_one_that_they_keep() {
-    guarded(&[Mutation::U4KeepsOutOfSync], || {
+    let mut world = World::new(3).topic(3, 1);
+    world.kill(3, Loss::Nothing);
+    world.run(600);
+    let acked = world.acked(1);
+
+    world.reassign(&[1, 3]);
+    assert_eq!(world.breach(), None);
+    assert_eq!(world.values(2), [acked]);
+
+    world.ends_well();
+    assert_eq!(world.record().replicas, [BrokerId(1), BrokerId(3)]);
+    assert_eq!(world.values(3), [acked]);
+}
+
+#[test]
+fn fewer_replicas_wait_for_the_silent_one_that_they_keep() {
+    guarded(&[Mutation::U4KeepsUnchecked], || {
         let mut world = World::new(3).topic(3, 1);
-        world.kill(3, Loss::Nothing);
-        world.run(600);
-        let acked = world.acked(1);
+        world.acked(1);
+        world.pause(BrokerId(3));
 
         world.reassign(&[1, 3]);
-        assert_eq!(world.breach(), None);
-        assert_eq!(world.values(2), [acked]);
+        assert!(world.record().replicas.contains(&BrokerId(2)));
 
+        world.resume(BrokerId(3));
         world.ends_well();
         assert_eq!(world.record().replicas, [BrokerId(1), BrokerId(3)]);
-        assert_eq!(world.values(3), [acked]);
+    });
+}
+
+#[test]
+fn fewer_replicas_wait_for_one_that_responds_but_is_out_of_sync() {
+    guarded(&[Mutation::U4KeepsOutOfSync], || {
+        let mut world = World::new(3).topic(3, 1);
+        world.moves_from(1);
+        world.cut_both(2, 3);
+        world.run(1_500);
+        assert_eq!((world.controller(), world.leader()), (Some(BrokerId(1)), Some(2)));
+        world.acked(2);
+
+        world.reassign(&[2, 3]);
+        assert!(world.record().replicas.contains(&BrokerId(1)));
+
+        world.ends_well();
+        assert_eq!(world.record().replicas, [BrokerId(2), BrokerId(3)]);
     });
 }
 
