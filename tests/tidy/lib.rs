@@ -128,6 +128,8 @@ const ACCESS_RULES: &[AccessRule] = &[
             "node/",
             // Shuts down the connections of threads that are blocked.
             "sys/socket.rs",
+            // A pair of Unix sockets is the pipe to a child process.
+            "sys/group_signals.rs",
             "net/",
             // Encrypts connections that the server and `net` have opened.
             "security/stream.rs",
