@@ -37,8 +37,6 @@ pub struct Block {
     pub line: usize,
     pub action: BlockAction,
     pub marks: Vec<Mark>,
-    /// The heading of the second level above the block, as links name it.
-    pub chapter: String,
     /// The spaces before each line, in a list.
     pub indent: usize,
     pub text: String,
@@ -82,7 +80,6 @@ impl Page {
     pub fn parse(path: &str, text: &str) -> Self {
         let mut page = Self { path: path.to_owned(), ..Self::default() };
         let mut prose = String::new();
-        let mut chapter = String::new();
 
         let mut lines = (1..).zip(text.lines());
         while let Some((number, line)) = lines.next() {
@@ -90,9 +87,6 @@ impl Page {
                 if line.starts_with('#') {
                     let title = line.trim_start_matches('#').trim();
                     page.headings.insert(anchor(title), title.to_owned());
-                }
-                if let Some(title) = line.strip_prefix("## ") {
-                    chapter = anchor(title);
                 }
                 prose += line;
                 prose.push('\n');
@@ -104,7 +98,7 @@ impl Page {
             let text = inside.map(|line| format!("{}\n", line.get(indent..).unwrap_or_default())).collect();
             let (action, marks) =
                 parse_info(info).unwrap_or_else(|| panic!("{path}:{number}: what is ```{info}?"));
-            page.blocks.push(Block { line: number, action, marks, chapter: chapter.clone(), indent, text });
+            page.blocks.push(Block { line: number, action, marks, indent, text });
         }
 
         page.spans = prose.split('`').skip(1).step_by(2).map(|span| span.replace('\n', " ")).collect();
