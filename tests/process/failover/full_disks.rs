@@ -76,6 +76,15 @@ impl SmallCluster {
         self.fill(1).await;
     }
 
+    /// A follower empties its only segment after it has written its checkpoints. It has room for those if its own records have filled the
+    /// disk, because it keeps a reserve. Whether [`Self::fill`] leaves it a block depends on timing.
+    fn leave_room_for_checkpoints(&self) {
+        for disk in &self.disks {
+            let filler = std::fs::File::options().write(true).open(disk.path().join("filler")).unwrap();
+            filler.set_len(filler.metadata().unwrap().len() - (256 << 10)).unwrap();
+        }
+    }
+
     fn trim(&self, before: i32) {
         run(&self.brokers, 1, &format!("topic trim t --before {before} --yes --timeout 100s")).ok();
     }
@@ -124,6 +133,7 @@ async fn trim_frees_three_full_disks() {
 async fn trim_within_the_only_segment_frees_three_full_disks() {
     let Some(cluster) = SmallCluster::start(&[]).await else { return };
     cluster.fill_all().await;
+    cluster.leave_room_for_checkpoints();
 
     cluster.trim(RECORDS - 5);
     cluster.assert_recovers(RECORDS - 5, RECORDS).await;
@@ -133,6 +143,7 @@ async fn trim_within_the_only_segment_frees_three_full_disks() {
 async fn trim_within_the_only_segment_frees_three_full_disks_if_one_replica_in_sync_is_enough() {
     let Some(cluster) = SmallCluster::start(&[("min.insync.replicas", "1")]).await else { return };
     cluster.fill_all().await;
+    cluster.leave_room_for_checkpoints();
 
     cluster.trim(RECORDS - 5);
     cluster.assert_recovers(RECORDS - 5, RECORDS).await;
@@ -141,6 +152,9 @@ async fn trim_within_the_only_segment_frees_three_full_disks_if_one_replica_in_s
 /// A producer that runs until all disks are full leaves records that only the last leader has.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn trim_works_while_a_new_leader_cannot_tell_its_end() {
+    /// More records than a segment takes, so that no full follower can catch up.
+    const UNCOMMITTED: i32 = 200;
+
     let Some(mut cluster) = SmallCluster::start(&[SMALL_SEGMENTS]).await else { return };
     cluster.fill(3).await;
     cluster.until_isr_has(2).await;
@@ -148,7 +162,7 @@ async fn trim_works_while_a_new_leader_cannot_tell_its_end() {
     cluster.until_isr_has(1).await;
     program::run_with(
         &["topic", "produce", "t", "--acks", "1", "-b", &cluster.brokers.bootstrap(1), "--timeout", "1m"],
-        "x\n",
+        &format!("{}\n", "x".repeat(RECORD_BYTES)).repeat(UNCOMMITTED as usize),
     )
     .ok();
 
@@ -171,8 +185,8 @@ async fn trim_works_while_a_new_leader_cannot_tell_its_end() {
         let command = format!("topic trim t --before {before} --yes --timeout 100s -o json");
         run(&cluster.brokers, 1, &command).json()[0]["start_offset"].as_i64().unwrap()
     };
-    // The full followers go online when their leader dies. They may have room for the last record, which is then committed.
-    let ends = [RECORDS, RECORDS + 1].map(i64::from);
+    // The full followers go online when their leader dies. They may have room for some of the records, which are then committed.
+    let ends = i64::from(RECORDS)..i64::from(RECORDS + UNCOMMITTED);
     assert_eq!(trim("1d"), 0);
     assert!(ends.contains(&(trim("-5") + 5)));
     assert!(ends.contains(&trim("0s")));
