@@ -28,6 +28,7 @@ fn name_from_another_tool_gets_the_command_that_does_its_work() {
         ("lag", "'ketcd group lag'"),
         ("group reset --help", "'ketcd group seek'"),
         ("topic add-partitions t", "'ketcd topic alter'"),
+        ("topic purge t", "'ketcd topic trim'"),
         ("cluster info", "'ketcd cluster brokers'"),
         ("topic creat t", "'create'"),
         ("topic xyz", "'ketcd topic --help'"),
@@ -38,13 +39,12 @@ fn name_from_another_tool_gets_the_command_that_does_its_work() {
 }
 
 #[test]
-fn no_guess_gets_a_suggestion_that_deletes() {
+fn similar_spelling_never_suggests_what_deletes() {
     for (guess, deleting) in [
         ("group reset g", "delete"),
         ("group select g", "delete"),
         ("topic delte t", "delete"),
         ("topic trip t", "trim"),
-        ("topic purge t", "trim"),
         ("user default", "delete"),
         ("config reset", "unset"),
         ("cluster register", "unregister"),

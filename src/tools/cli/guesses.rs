@@ -1,6 +1,7 @@
 //! Helps a user who guesses the name of a command. Common guesses work, and for the others the error names the right command.
 //!
-//! People run a suggestion without reading its help. So a command or an option that deletes is never suggested.
+//! People run a suggestion without reading its help. So a command or an option that deletes is never suggested because of a similar spelling,
+//! but only for a word that asks for that deletion, such as `purge`.
 
 use std::ffi::OsString;
 
@@ -40,6 +41,7 @@ const OTHER_NAMES: &[(&str, &[&str], &str)] = &[
     ("topic", &["add-partitions", "alter-config", "config", "edit", "set", "update"], "topic alter"),
     ("topic", &["send", "write", "publish"], "topic produce"),
     ("topic", &["read", "tail", "cat"], "topic consume"),
+    ("topic", &["purge", "empty", "truncate", "trim-prefix", "delete-records"], "topic trim"),
     ("group", &["ls"], "group list"),
     ("group", &["get", "info", "show", "members"], "group describe"),
     ("group", &["offsets"], "group lag"),
