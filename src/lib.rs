@@ -2,12 +2,35 @@
 // On another system this library and its crates are empty, so that `main.rs` gives the only error.
 #![cfg(unix)]
 
-pub use ketcd_admin::admin;
-pub use ketcd_base::{client, config, net, protocol, security, sys, telemetry, types};
-pub use ketcd_cluster::{controller, embedded_etcd, metadata};
-pub use ketcd_coordination::coordinator;
-pub use ketcd_formats::{migration, resources};
-pub use ketcd_records::{perf, records, schemas};
-pub use ketcd_service::{broker, handlers, node, replication, server};
-pub use ketcd_storage::{log, tier};
-pub use ketcd_tools::{cli, web};
+pub use ketcd_admin as admin;
+pub use ketcd_base::{net, sys, telemetry};
+pub use ketcd_broker as broker;
+pub use ketcd_cli as cli;
+pub use ketcd_client as client;
+pub use ketcd_config as config;
+pub use ketcd_controller as controller;
+pub use ketcd_coordinator as coordinator;
+pub use ketcd_embedded_etcd as embedded_etcd;
+pub use ketcd_handlers as handlers;
+pub use ketcd_log as log;
+pub use ketcd_metadata as metadata;
+pub use ketcd_migration as migration;
+pub use ketcd_node as node;
+pub use ketcd_perf as perf;
+pub use ketcd_protocol as protocol;
+pub use ketcd_records as records;
+pub use ketcd_replication as replication;
+pub use ketcd_resources as resources;
+pub use ketcd_schemas as schemas;
+pub use ketcd_security as security;
+pub use ketcd_server as server;
+pub use ketcd_tier as tier;
+pub use ketcd_web as web;
+
+/// Ids, offsets, epochs and names, and the sources of time and random numbers.
+pub mod types {
+    pub use ketcd_base::types::*;
+
+    #[doc = include_str!("RULES.md")]
+    pub mod rules {}
+}

@@ -9,13 +9,12 @@ mod requests;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use cluster::{LONG_TIMEOUT, cpu, database_mb, memory_mb, start_ketcd};
 use harness::{Cluster, peers, program};
 use ketcd::client::messages::metadata_response::MetadataResponseTopic;
+use requests::{all_topics, create, delete, name, produce, without_new_leader};
 use rustix::process::Signal;
 use tokio::time::sleep;
-
-use cluster::{LONG_TIMEOUT, cpu, database_mb, memory_mb, start_ketcd};
-use requests::{all_topics, create, delete, name, produce, without_new_leader};
 
 /// Without arguments. Kafka needs an open file for each partition, which 100,000 topics exceed on most machines.
 const COLUMNS: [&str; 5] = ["ketcd:1000", "ketcd:10000", "ketcd:100000", "kafka:1000", "kafka:10000"];

@@ -4,12 +4,8 @@
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::cast_possible_truncation))]
 
-pub mod client;
-pub mod config;
 pub mod log_macros;
 pub mod net;
-pub mod protocol;
-pub mod security;
 pub mod sys;
 pub mod telemetry;
 pub mod types;

@@ -1,9 +1,10 @@
-//! The macros of `tracing`, with targets that do not depend on the crate that a module is in.
+//! Wrappers around the macros of `tracing` that give each log line a stable target.
 //!
-//! Operators filter by target, as in `ketcd::log=debug`, and each line shows it. So the target is the module's path in the library `ketcd`,
-//! where `tracing` would take `ketcd_storage::log`.
+//! Operators filter by target, as in `ketcd::log=debug`, so a target must not change when code moves to another crate. The target is
+//! therefore the module's path in the library `ketcd`: `ketcd::log::cleaner`, where `tracing` would take `ketcd_log::cleaner`.
 
-const LIBRARY: &str = "ketcd";
+/// The library re-exports the modules of this crate one by one, and every other crate as a whole.
+const BASE: &[u8] = b"ketcd_base";
 
 #[macro_export]
 macro_rules! error {
@@ -41,15 +42,19 @@ pub struct Target {
 }
 
 impl Target {
-    /// `module_path`, with the name of the library in the place of its crate's.
+    /// Turns the path of a module in its crate into its path in the library.
     pub const fn of(module_path: &str) -> Self {
-        let mut modules = module_path.as_bytes();
-        while let [first, rest @ ..] = modules
-            && *first != b':'
-        {
-            modules = rest;
+        let path = module_path.as_bytes();
+        let library = Self { bytes: [0; _], length: 0 }.followed_by(b"ketcd");
+
+        if let Some(modules) = strip_prefix(path, BASE) {
+            return library.followed_by(modules);
         }
-        Self { bytes: [0; _], length: 0 }.followed_by(LIBRARY.as_bytes()).followed_by(modules)
+
+        match strip_prefix(path, b"ketcd_") {
+            Some(modules) => library.followed_by(b"::").followed_by(modules),
+            None => panic!("only the crates of the library can use its log macros"),
+        }
     }
 
     const fn followed_by(mut self, text: &[u8]) -> Self {
@@ -62,8 +67,17 @@ impl Target {
     pub const fn as_str(&self) -> &str {
         match str::from_utf8(self.bytes.split_at(self.length).0) {
             Ok(text) => text,
-            Err(_) => LIBRARY,
+            Err(_) => panic!("a module path is cut only after ASCII characters"),
         }
+    }
+}
+
+/// Does what `<[u8]>::strip_prefix` does, which cannot be called at compile time.
+const fn strip_prefix<'a>(text: &'a [u8], prefix: &[u8]) -> Option<&'a [u8]> {
+    match (text, prefix) {
+        (_, []) => Some(text),
+        ([first, text @ ..], [expected, prefix @ ..]) if *first == *expected => strip_prefix(text, prefix),
+        _ => None,
     }
 }
 
@@ -72,8 +86,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn target_names_the_library_instead_of_the_crate() {
-        assert_eq!(Target::of("ketcd_storage::log::cleaner").as_str(), "ketcd::log::cleaner");
-        assert_eq!(Target::of("ketcd_base").as_str(), "ketcd");
+    fn target_is_the_path_in_the_library() {
+        assert_eq!(Target::of("ketcd_log::cleaner").as_str(), "ketcd::log::cleaner");
+        assert_eq!(Target::of("ketcd_embedded_etcd").as_str(), "ketcd::embedded_etcd");
+        assert_eq!(Target::of("ketcd_base::sys::volume").as_str(), "ketcd::sys::volume");
     }
 }

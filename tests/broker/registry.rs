@@ -22,13 +22,13 @@ use ketcd::protocol::messages::classic_group::DeleteGroups;
 use ketcd::protocol::messages::list_offsets::ListOffsetsRequest;
 use ketcd::protocol::messages::log_dirs::DescribeLogDirsRequest;
 use ketcd::protocol::messages::offsets::{OffsetCommit, OffsetFetchRequest};
+use ketcd::protocol::records::BatchBuilder;
 use ketcd::types::TopicId;
 use uuid::Uuid;
 
 use crate::broker::fixture::{self, Topic, fresh_name, peer, topic};
 use crate::broker::sample::{self, Subject};
 use crate::broker::{registry_security, registry_share, registry_transactions, transactions, wire};
-use ketcd::protocol::records::BatchBuilder;
 
 const UNKNOWN_MEMBER_ID: i16 = 25;
 const GROUP_ID_NOT_FOUND: i16 = 69;

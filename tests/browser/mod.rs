@@ -71,7 +71,7 @@ fn run(command: &[&str]) {
     let ports = Ports::reserve();
     std::os::unix::fs::symlink(libraries.join("node_modules"), root.path().join("node_modules")).unwrap();
     let folder = root.path().join("tests");
-    for (from, to) in [("tests/browser", folder.clone()), ("src/tools/web/files", folder.join("page"))] {
+    for (from, to) in [("tests/browser", folder.clone()), ("src/web/files", folder.join("page"))] {
         assert!(process::command("cp").arg("-r").args([repository(from), to]).status().unwrap().success());
     }
     let switches = ["KETCD_TEST_LONG", "KETCD_BLESS"].map(|name| Some((name, std::env::var_os(name)?)));

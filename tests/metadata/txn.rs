@@ -1,7 +1,8 @@
 //! Transactions: compares, branches, operations.
 
-use etcd_client::{Compare, CompareOp, DeleteOptions, GetOptions, PutOptions, Txn, TxnOp, TxnOpResponse};
 use std::cmp::Ordering;
+
+use etcd_client::{Compare, CompareOp, DeleteOptions, GetOptions, PutOptions, Txn, TxnOp, TxnOpResponse};
 
 use crate::metadata::backend::{Backend, LONG_TTL};
 

@@ -48,8 +48,9 @@ pub fn check(producers: &[&Producer], found: &[NumberedRecord]) {
 
 #[cfg(test)]
 mod tests {
-    use super::check;
     use harness::client::NumberedRecord;
+
+    use super::check;
 
     #[test]
     #[should_panic(expected = "lost, repeated or out of order")]

@@ -220,7 +220,7 @@ fn access_broken(source: &Source) -> Vec<String> {
 
 /// What a test does itself although the harness has it.
 fn harness_broken(source: &Source) -> Vec<String> {
-    let is_test = source.path.starts_with("tests/") || source.path.starts_with("src/service/sim/");
+    let is_test = source.path.starts_with("tests/") || source.path.starts_with("src/sim/");
     let is_harness = source.path.starts_with("tests/harness/") || source.path.starts_with("tests/support/");
     if !is_test || is_harness {
         return Vec::new();
@@ -272,7 +272,7 @@ fn size_broken(source: &Source) -> Option<String> {
 /// Handlers that are not registered. Returns nothing if there is no registry.
 fn handlers_broken(sources: &[Source]) -> Vec<String> {
     let handlers: Vec<&Source> =
-        sources.iter().filter(|source| source.path.starts_with("src/service/handlers/")).collect();
+        sources.iter().filter(|source| source.path.starts_with("src/handlers/")).collect();
     let registered: BTreeSet<String> =
         handlers.iter().flat_map(|source| source.generic_arguments_of("endpoint")).collect();
     if registered.is_empty() {
@@ -325,10 +325,10 @@ fn folders_do_not_import_each_other() {
 fn circles_check_finds_a_circle_through_a_third_folder() {
     let sources = |last: &str| {
         [
-            snippet("src/storage/log/a/mod.rs", "use super::b::B;"),
-            snippet("src/storage/log/b/mod.rs", ""),
-            snippet("src/storage/log/b/file.rs", "use super::super::c::C;"),
-            snippet("src/storage/log/c/mod.rs", last),
+            snippet("src/log/a/mod.rs", "use super::b::B;"),
+            snippet("src/log/b/mod.rs", ""),
+            snippet("src/log/b/file.rs", "use super::super::c::C;"),
+            snippet("src/log/c/mod.rs", last),
         ]
     };
     assert_eq!(circles::broken(&sources("use crate::log::{a::A, error::E};")).len(), 3);
@@ -423,7 +423,7 @@ fn layers_check_finds_every_form_of_use() {
         "use ketcd::broker::Broker;",
         "use ketcd_service::broker::Broker;",
     ] {
-        assert_eq!(layers_broken(&snippet("src/storage/log/append.rs", text)).len(), 1, "{text}");
+        assert_eq!(layers_broken(&snippet("src/log/append.rs", text)).len(), 1, "{text}");
     }
 }
 
@@ -436,15 +436,11 @@ fn layers_check_accepts_lower_layers_own_module_comments_and_strings() {
         "const A: &str = r#\"use crate::broker::B; \" \"#; /* crate::broker::x /* nested */ crate::broker */",
         "const Q: char = '\"'; const B: &[u8] = b\"crate::broker\"; fn f<'a>(x: &'a str) {}",
     ] {
-        assert_eq!(
-            layers_broken(&snippet("src/storage/log/append.rs", text)),
-            Vec::<String>::new(),
-            "{text}"
-        );
+        assert_eq!(layers_broken(&snippet("src/log/append.rs", text)), Vec::<String>::new(), "{text}");
     }
-    assert!(layers_broken(&snippet("src/tools/cli/dev.rs", "use crate::server::Server;")).is_empty());
+    assert!(layers_broken(&snippet("src/cli/dev.rs", "use crate::server::Server;")).is_empty());
     assert!(layers_broken(&snippet("src/main.rs", "use ketcd::cli;")).is_empty());
-    assert_eq!(layers_broken(&snippet("src/cluster/metadata/x.rs", "use crate::log::Log;")).len(), 1);
+    assert_eq!(layers_broken(&snippet("src/metadata/x.rs", "use crate::log::Log;")).len(), 1);
     assert_eq!(layers_broken(&snippet("src/base/attic/x.rs", "")).len(), 1);
 }
 
@@ -465,7 +461,7 @@ fn access_check_finds_every_restricted_name() {
         "use tokio::net::TcpStream;",
         "use std::net::{SocketAddr, TcpListener};",
     ] {
-        assert_eq!(access_broken(&snippet("src/service/broker/x.rs", text)).len(), 1, "{text}");
+        assert_eq!(access_broken(&snippet("src/broker/x.rs", text)).len(), 1, "{text}");
         assert_eq!(access_broken(&snippet("src/main.rs", text)).len(), 1, "{text}");
     }
 }
@@ -473,38 +469,38 @@ fn access_check_finds_every_restricted_name() {
 #[test]
 fn access_check_accepts_owners_tests_comments_and_strings() {
     for (path, text) in [
-        ("src/cluster/metadata/txn.rs", "use etcd_client::Txn;"),
-        ("src/service/handlers/fetch.rs", "use kafka_protocol::messages::FetchRequest;"),
+        ("src/metadata/txn.rs", "use etcd_client::Txn;"),
+        ("src/handlers/fetch.rs", "use kafka_protocol::messages::FetchRequest;"),
         ("src/base/sys/map.rs", "use memmap2::Mmap; fn f() { unsafe { g() } } use std::fs::File;"),
         ("src/base/types/random.rs", "Uuid::new_v4()"),
-        ("src/service/server/x.rs", "use tokio::net::TcpStream;"),
+        ("src/server/x.rs", "use tokio::net::TcpStream;"),
         (
-            "src/service/broker/x.rs",
+            "src/broker/x.rs",
             "#![deny(unsafe_code)] // unsafe\nconst A: &str = \"unsafe\"; use std::net::SocketAddr;",
         ),
         (
-            "src/service/broker/x.rs",
+            "src/broker/x.rs",
             "fn f() {}\n#[cfg(test)]\nmod tests {\n    use std::fs;\n    fn g() { Instant::now(); }\n}\n",
         ),
-        ("src/service/broker/x.rs", "#[cfg(test)]\nfn only_for_tests() { std::fs::read(p); }\n"),
-        ("src/service/broker/x.rs", "use std::fsync_like; use std::{fmt, io}; let fs = 1;"),
+        ("src/broker/x.rs", "#[cfg(test)]\nfn only_for_tests() { std::fs::read(p); }\n"),
+        ("src/broker/x.rs", "use std::fsync_like; use std::{fmt, io}; let fs = 1;"),
         ("tests/broker/x.rs", "use std::fs;"),
     ] {
         assert_eq!(access_broken(&snippet(path, text)), Vec::<String>::new(), "{text}");
     }
     let after = "#[cfg(test)]\nmod tests { fn f() { g(\"}\") } }\nuse std::fs;";
-    assert_eq!(access_broken(&snippet("src/service/broker/x.rs", after)).len(), 1);
+    assert_eq!(access_broken(&snippet("src/broker/x.rs", after)).len(), 1);
 }
 
 #[test]
 fn test_modules_are_found_by_their_declarations() {
-    let parent = snippet("src/storage/log/append.rs", "#[cfg(test)]\nmod model;\nmod real;");
-    let module = snippet("src/storage/log/mod.rs", "#[cfg(test)] mod crash;");
+    let parent = snippet("src/log/append.rs", "#[cfg(test)]\nmod model;\nmod real;");
+    let module = snippet("src/log/mod.rs", "#[cfg(test)] mod crash;");
     let tests = test_modules(&[parent, module]);
-    assert!(snippet("src/storage/log/append/model.rs", "").is_under(&tests[0]));
-    assert!(!snippet("src/storage/log/append/real.rs", "").is_under(&tests[0]));
-    assert!(snippet("src/storage/log/crash.rs", "").is_under(&tests[1]));
-    assert!(snippet("src/storage/log/crash/steps.rs", "").is_under(&tests[1]));
+    assert!(snippet("src/log/append/model.rs", "").is_under(&tests[0]));
+    assert!(!snippet("src/log/append/real.rs", "").is_under(&tests[0]));
+    assert!(snippet("src/log/crash.rs", "").is_under(&tests[1]));
+    assert!(snippet("src/log/crash/steps.rs", "").is_under(&tests[1]));
 }
 
 #[test]
@@ -518,15 +514,15 @@ fn harness_check_finds_sleeps_outside_of_the_harness() {
 #[test]
 fn words_check_finds_unfinished_code() {
     for (path, text) in [
-        ("src/storage/log/x.rs", "// TODO later"),
-        ("src/storage/log/x.rs", "/* FIXME */"),
+        ("src/log/x.rs", "// TODO later"),
+        ("src/log/x.rs", "/* FIXME */"),
         ("tests/broker/x.rs", "#[ignore]\n#[test]\nfn f() {}"),
         ("tests/broker/x.rs", "#[ignore = \"slow\"]\n#[test]\nfn f() {}"),
     ] {
         assert_eq!(words_broken(&snippet(path, text)).len(), 1, "{text}");
     }
     for text in ["const A: &str = \"TODO\";", "// XXXL, todos"] {
-        assert!(words_broken(&snippet("src/storage/log/x.rs", text)).is_empty(), "{text}");
+        assert!(words_broken(&snippet("src/log/x.rs", text)).is_empty(), "{text}");
     }
 }
 
@@ -537,38 +533,37 @@ fn log_lines_check_finds_debug_fields() {
         "tracing::warn!(a, partition = ?name, \"x\");",
         "debug!(?kind); error!(\n    ?kind,\n);",
     ] {
-        assert_eq!(log_lines_broken(&snippet("src/storage/log/x.rs", text)).len(), 1, "{text}");
+        assert_eq!(log_lines_broken(&snippet("src/log/x.rs", text)).len(), 1, "{text}");
     }
     for text in
         ["info!(?elapsed, %kind)", "warn!(\"x\"); debug!(?kind)", "info!(kind = f()?); fn g<T: ?Sized>() {}"]
     {
-        assert!(log_lines_broken(&snippet("src/storage/log/x.rs", text)).is_empty(), "{text}");
+        assert!(log_lines_broken(&snippet("src/log/x.rs", text)).is_empty(), "{text}");
     }
 }
 
 #[test]
 fn size_check_counts_lines() {
-    assert!(size_broken(&snippet("src/storage/log/x.rs", &"x\n".repeat(LINES_MAX))).is_none());
-    assert!(size_broken(&snippet("src/storage/log/x.rs", &"x\n".repeat(LINES_MAX + 1))).is_some());
+    assert!(size_broken(&snippet("src/log/x.rs", &"x\n".repeat(LINES_MAX))).is_none());
+    assert!(size_broken(&snippet("src/log/x.rs", &"x\n".repeat(LINES_MAX + 1))).is_some());
 }
 
 #[test]
 fn handlers_check_finds_unregistered_file() {
     let registry = "pub static REGISTRY: &[Endpoint] = &[\n    endpoint::<produce::Produce>(),\n    endpoint::<EndTxnRequest>(),\n    // endpoint::<MetadataRequest>(),\n];";
     let sources = [
-        snippet("src/service/handlers/mod.rs", registry),
-        snippet("src/service/handlers/produce.rs", "impl RawApi for Produce {}"),
-        snippet("src/service/handlers/end_txn.rs", "impl Api for EndTxnRequest {}"),
-        snippet("src/service/handlers/metadata.rs", "impl Api for MetadataRequest {}"),
-        snippet("src/service/handlers/fetch/mod.rs", "impl RawApi for Fetch {}"),
-        snippet("src/service/handlers/fetch/limits.rs", ""),
-        snippet("src/service/handlers/reply.rs", ""),
+        snippet("src/handlers/mod.rs", registry),
+        snippet("src/handlers/produce.rs", "impl RawApi for Produce {}"),
+        snippet("src/handlers/end_txn.rs", "impl Api for EndTxnRequest {}"),
+        snippet("src/handlers/metadata.rs", "impl Api for MetadataRequest {}"),
+        snippet("src/handlers/fetch/mod.rs", "impl RawApi for Fetch {}"),
+        snippet("src/handlers/fetch/limits.rs", ""),
+        snippet("src/handlers/reply.rs", ""),
     ];
     let broken = handlers_broken(&sources);
     assert_eq!(broken.len(), 2, "{broken:?}");
     assert!(broken[0].contains("metadata") && broken[1].contains("fetch"));
     assert!(
-        handlers_broken(&[snippet("src/service/handlers/metadata.rs", "impl Api for MetadataRequest {}")])
-            .is_empty()
+        handlers_broken(&[snippet("src/handlers/metadata.rs", "impl Api for MetadataRequest {}")]).is_empty()
     );
 }

@@ -7,7 +7,7 @@ use super::source::Source;
 
 const RULES: &str = "src/base/types/rules.rs";
 const MUTATIONS: &str = "src/base/types/mutation.rs";
-const SCENARIOS: &str = "src/service/sim/scenarios/mod.rs";
+const SCENARIOS: &str = "src/sim/scenarios/mod.rs";
 
 /// A test for each rule that neither a mutation nor a comment in a test cites.
 const TESTS: &[(&str, &str)] = &[
@@ -101,7 +101,7 @@ fn bugs_not_tested(sources: &[Source]) -> Vec<String> {
         };
         if !under("src/").filter(is_product).any(has_switch) {
             broken.push(format!("{MUTATIONS}: the broker's code has no `{switch}`"));
-        } else if let Some(model) = under("src/service/sim/").find(|source| has_switch(source))
+        } else if let Some(model) = under("src/sim/").find(|source| has_switch(source))
             && !guarded.contains(bug.as_str())
         {
             broken.push(format!(
@@ -196,12 +196,10 @@ fn citations_are_found_in_all_forms() {
 #[test]
 fn seeded_bug_needs_a_switch_in_the_product_and_a_unit_test_if_a_model_has_one_too() {
     const SWITCH: &str = "fn f() { mutated(Mutation::L1Early); }";
-    let product = ("src/storage/log/append.rs", SWITCH);
-    let model = ("src/service/sim/log.rs", SWITCH);
-    let test = (
-        "src/storage/log/tests/guards.rs",
-        "fn t() { guarded(&[Mutation::L2Late, Mutation::L1Early], || {}); }",
-    );
+    let product = ("src/log/append.rs", SWITCH);
+    let model = ("src/sim/log.rs", SWITCH);
+    let test =
+        ("src/log/tests/guards.rs", "fn t() { guarded(&[Mutation::L2Late, Mutation::L1Early], || {}); }");
     let is_accepted = |files: &[(&str, &str)]| {
         let files = files.iter().chain(&[(MUTATIONS, "    L1Early,")]);
         let sources: Vec<_> = files.map(|(path, text)| Source::new((*path).into(), (*text).into())).collect();
@@ -210,7 +208,7 @@ fn seeded_bug_needs_a_switch_in_the_product_and_a_unit_test_if_a_model_has_one_t
     assert!(is_accepted(&[product]));
     assert!(is_accepted(&[product, model, test]));
     assert!(!is_accepted(&[model, test]));
-    assert!(!is_accepted(&[("src/storage/log/tests/support.rs", SWITCH), test]));
+    assert!(!is_accepted(&[("src/log/tests/support.rs", SWITCH), test]));
     assert!(!is_accepted(&[(product.0, "// mutated(Mutation::L1Early)")]));
     assert!(!is_accepted(&[product, model]));
     assert!(!is_accepted(&[product, model, (test.0, "// guarded(&[Mutation::L1Early], || {});")]));

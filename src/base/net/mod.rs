@@ -19,10 +19,9 @@ use std::pin::pin;
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use dns::{DnsCache, Found};
 use hyper::Uri;
 use tokio::net::TcpStream;
-
-use dns::{DnsCache, Found};
 pub use unconfirmed::UnconfirmedAddress;
 
 /// How long a look-up may be pending before remembered addresses are tried. A name server that works responds within it.

@@ -182,9 +182,10 @@ fn logfmt_value(value: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
-    use parking_lot::Mutex;
     use std::io::Write;
     use std::sync::Arc;
+
+    use parking_lot::Mutex;
 
     use super::*;
 

@@ -17,7 +17,6 @@ pub mod mutation;
 pub mod names;
 pub mod quota;
 pub mod random;
-pub mod rules;
 pub mod task;
 pub mod text;
 pub mod throttle;

@@ -4,7 +4,7 @@
 //! `false` at compile time. Tests enable a mutation per thread (`set_mutation()`); a real process with `seeded-bugs` reads its name from
 //! `KETCD_SEEDED_BUG`.
 //!
-//! Every mutation has its switch in the broker's code, and the simulation in `src/service/sim` must find each, except those of restores that
+//! Every mutation has its switch in the broker's code, and the simulation in `src/sim` must find each, except those of restores that
 //! only `tests/cluster/operators` can find. But the simulation has models in the place of partitions, logs, the session and the watch. A
 //! mutation with a second switch in such a model may be found there alone, so a unit test must also disable the broker's own guard
 //! (`guarded`). `tests/tidy/rules.rs` checks this.

@@ -25,13 +25,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use checker::Report;
 use harness::load::agent::{Agent, Family};
 use harness::load::history::{History, Op};
 use harness::load::leaders::Leaders;
 use harness::load::tiers;
 use harness::{Cluster, TIMEOUT, Wait, skip};
-
-pub use checker::Report;
 
 /// The topic with the accounts and the receipts.
 pub const TOPIC: &str = "bank";

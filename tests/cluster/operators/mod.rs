@@ -20,10 +20,9 @@ use harness::bucket::Bucket;
 use harness::cluster::Options;
 use harness::program::{self, CommandOutput};
 use harness::{Cluster, Random, Weight, block_on, directory, seed, skip};
-use tempfile::TempDir;
-
 use records::Records;
 use restores::SavedMetadata;
+use tempfile::TempDir;
 
 /// Histories in `make test-all`. `KETCD_HISTORIES` sets another number.
 const HISTORIES: u64 = 3;

@@ -14,7 +14,7 @@ use ketcd::protocol::apis;
 
 use self::comments::{Commented, variants};
 
-const REPORTS: &str = "src/base/client/reports/problems.rs";
+const REPORTS: &str = "src/client/reports/problems.rs";
 const END: &str = "<!-- end of the generated part -->";
 
 fn read(path: &str) -> String {
@@ -96,7 +96,7 @@ fn each_exit_code_is_listed() {
         let (_, code) = exit.line.trim_end_matches(',').split_once(" = ").unwrap();
         [code.to_owned(), exit.comment]
     };
-    let rows = variants(&read("src/tools/cli/exit.rs"), "Exit").into_iter().map(row);
+    let rows = variants(&read("src/cli/exit.rs"), "Exit").into_iter().map(row);
     assert_generated("docs/commands.md", "exit codes", &table(["code", "meaning"], rows));
 }
 

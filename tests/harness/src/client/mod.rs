@@ -12,7 +12,6 @@ use ketcd::client::messages::TopicName;
 use ketcd::client::{BrokerConn, ClientError, StrBytes};
 use ketcd::protocol::error::ErrorCode;
 use ketcd::types::Clock;
-
 pub use metadata::{
     PartitionView, View, ask, ask_on, elected, in_sync, leader_of, until, until_all, until_in_sync, view,
 };

@@ -1,0 +1,93 @@
+//! Finds the broker to ask about a configuration.
+
+use ketcd_client::BrokerConn;
+use ketcd_client::admin::configs::{self, ConfigValue, Resource};
+use ketcd_client::admin::replicas::MIN_IN_SYNC;
+use ketcd_client::reports::Report;
+use ketcd_config::ConfigSource;
+use serde::de::DeserializeOwned;
+
+use crate::prelude::*;
+
+/// How Apache Kafka refuses to change another broker. The error code does not tell, because it is also that of an invalid value.
+const WRONG_BROKER: &str = "Unexpected broker id";
+
+impl Cluster {
+    /// The broker to ask about a resource. Only a broker itself knows its configuration.
+    pub async fn describer_of(&mut self, resource: &Resource) -> Outcome<&mut BrokerConn> {
+        let Resource::Broker(id) = resource else { return Ok(&mut self.first) };
+        self.brokers().await?;
+        self.broker(*id).await
+    }
+
+    /// All keys of a resource, sorted by name.
+    pub async fn describe_configs(&mut self, resource: &Resource) -> Outcome<Vec<ConfigValue>> {
+        let peer = self.describer_of(resource).await?;
+        let mut values = configs::describe_one(peer, resource, None).await?;
+        let is_copied =
+            |value: &&mut ConfigValue| value.key == MIN_IN_SYNC && value.source == ConfigSource::AllBrokers;
+        if *resource != Resource::AllBrokers
+            && let Some(value) = values.iter_mut().find(is_copied)
+        {
+            value.source = static_source(peer, resource).await.unwrap_or(value.source);
+        }
+        Ok(values)
+    }
+
+    /// Gives keys other values in one request; `None` removes a value.
+    pub async fn alter_configs<'a>(
+        &mut self,
+        resource: &Resource,
+        changes: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
+    ) -> Outcome {
+        let mut not_reached = None;
+        // Apache Kafka changes a broker's configuration only through that broker.
+        if let Resource::Broker(id) = resource
+            && self.brokers().await?.contains(id)
+        {
+            match self.broker(*id).await {
+                Ok(peer) => return Ok(configs::alter(peer, resource, changes).await?),
+                Err(error) => not_reached = Some(error),
+            }
+        }
+
+        // ketcd also changes that of a stopped broker, which may still be listed for some seconds.
+        let altered = configs::alter(&mut self.first, resource, changes).await;
+        match (altered, not_reached) {
+            (Err(refusal), Some(why)) if refusal.to_string().contains(WRONG_BROKER) => Err(why),
+            (altered, _) => Ok(altered?),
+        }
+    }
+
+    /// A list that a broker of ketcd reports. `what` it lists is for messages.
+    pub async fn listed_by<T: DeserializeOwned>(
+        &mut self,
+        broker: i32,
+        report: &Report<Vec<T>>,
+        what: &str,
+    ) -> Outcome<Vec<T>> {
+        let entry = self.broker(broker).await?.broker_config_entry(broker, report.name).await?;
+        let entry = entry.ok_or_else(|| {
+            Error::failure(format!("broker {broker} does not list {what}"))
+                .help("this needs a broker of ketcd, and the DescribeConfigs permission on the cluster")
+        })?;
+        report.decode(&entry).map_err(|error| {
+            Error::failure(format!("broker {broker} lists its {what} in an unknown format: {error}"))
+        })
+    }
+}
+
+/// Where `min.insync.replicas` comes from, unless it was set for all brokers at run time. Brokers report that in either case, because
+/// Kafka's controller copies the static value (KIP-966).
+async fn static_source(peer: &mut BrokerConn, resource: &Resource) -> Option<ConfigSource> {
+    let for_all = configs::describe_one(peer, &Resource::AllBrokers, Some(&[MIN_IN_SYNC])).await.ok()?;
+    if !for_all.is_empty() {
+        return None;
+    }
+    let request =
+        DescribeConfigsRequest::default().with_resources(vec![resource.query(Some(&[MIN_IN_SYNC]))]);
+    let synonyms =
+        peer.call(&request.with_include_synonyms(true)).await.ok()?.results.pop()?.configs.pop()?.synonyms;
+    let mut sources = synonyms.iter().filter_map(|synonym| ConfigSource::from_code(synonym.source));
+    sources.find(|source| !source.is_dynamic())
+}

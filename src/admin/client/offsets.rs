@@ -1,0 +1,171 @@
+//! Offsets of partitions: start, end, and by timestamp.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ketcd_base::types::Millis;
+pub use ketcd_client::inter_broker::{END, START};
+use ketcd_client::inter_broker::{offsets_of_topic, offsets_request};
+use ketcd_protocol::records::batch::split;
+use ketcd_protocol::records::walk;
+
+use super::by_leader;
+use super::leader;
+use super::records::{fetch_request, records, timestamp, version_max};
+use crate::prelude::*;
+
+/// How long a lookup waits for a record that the broker has to download.
+const DOWNLOAD_WAIT: Duration = Duration::from_millis(500);
+
+/// By topic and partition.
+pub type ByPartition<T> = BTreeMap<(String, i32), T>;
+
+/// `isolation.level`, with its number in requests.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[repr(i8)]
+pub enum Isolation {
+    #[default]
+    ReadUncommitted = 0,
+    ReadCommitted = 1,
+}
+
+impl Cluster {
+    /// The offset of the first record of each partition with the timestamp `at` or a later one. Partitions without such a record or without
+    /// a leader are left out.
+    pub async fn offsets(
+        &mut self,
+        topic: &MetadataResponseTopic,
+        at: Millis,
+    ) -> Outcome<BTreeMap<i32, i64>> {
+        let found = self.each_offset(topic, at).await.into_iter();
+        found.map(|((_, partition), offset)| Ok((partition, offset?))).collect()
+    }
+
+    pub(super) async fn each_offset(
+        &mut self,
+        topic: &MetadataResponseTopic,
+        at: Millis,
+    ) -> ByPartition<Outcome<i64>> {
+        let topics = std::slice::from_ref(topic);
+        let responses = self.call_brokers(requests(topics, at, self.isolation), i16::MAX).await;
+        self.by_partition(topics, responses)
+    }
+
+    /// As [`Cluster::offsets`], with a result or an error for each partition, and one request to each leader.
+    pub async fn offsets_of(
+        &mut self,
+        topics: &[MetadataResponseTopic],
+        at: Millis,
+        isolation: Isolation,
+    ) -> ByPartition<Outcome<i64>> {
+        let responses = self.poll_brokers(requests(topics, at, isolation)).await;
+        self.by_partition(topics, responses)
+    }
+
+    /// As [`Cluster::offsets_of`], and notes the errors as gaps.
+    pub async fn known_offsets(
+        &mut self,
+        topics: &[MetadataResponseTopic],
+        at: Millis,
+    ) -> ByPartition<Result<i64, String>> {
+        let offsets = self.offsets_of(topics, at, self.isolation).await;
+        offsets.into_iter().map(|(partition, offset)| (partition, self.gaps.note(offset))).collect()
+    }
+
+    fn by_partition(
+        &self,
+        topics: &[MetadataResponseTopic],
+        responses: Vec<(i32, Outcome<ListOffsetsResponse>)>,
+    ) -> ByPartition<Outcome<i64>> {
+        let mut found = ByPartition::new();
+        for (leader, response) in responses {
+            for topic in response.iter().flat_map(|response| &response.topics) {
+                for one in topic.partitions.iter().filter(|one| one.error_code != 0 || one.offset >= 0) {
+                    let what = format_args!("offsets of {}-{}", topic.name.as_str(), one.partition_index);
+                    let offset = self.check(what, one.error_code, &None).map(|()| one.offset);
+                    found.insert((topic.name.to_string(), one.partition_index), offset);
+                }
+            }
+            let Err(error) = response else { continue };
+            for topic in topics {
+                let led = topic.partitions.iter().filter(|one| one.leader_id.0 == leader);
+                found.extend(led.map(|one| ((name_of(topic), one.partition_index), Err(error.clone()))));
+            }
+        }
+        found
+    }
+
+    /// The high watermark that a fetch from `offset` returns. A new leader tells it although it may be behind that of the old one, and
+    /// refuses ListOffsets for that reason (KIP-207).
+    pub async fn high_watermark(
+        &mut self,
+        topic: &MetadataResponseTopic,
+        partition: i32,
+        offset: i64,
+    ) -> Option<i64> {
+        Some(self.first_batch(topic, partition, offset, Duration::ZERO).await?.high_watermark)
+    }
+
+    async fn first_batch(
+        &mut self,
+        topic: &MetadataResponseTopic,
+        partition: i32,
+        offset: i64,
+        wait: Duration,
+    ) -> Option<fetch_response::PartitionData> {
+        // A broker returns the first batch, however large it is.
+        let request = fetch_request(topic, [(partition, offset)], 1, wait);
+        let requests = vec![(leader(topic, partition).ok()?, request)];
+        let response = self.call_brokers(requests, version_max(topic)).await.pop()?.1.ok()?;
+        response.responses.into_iter().flat_map(|topic| topic.partitions).find(|data| data.error_code == 0)
+    }
+
+    /// The timestamp of the first record from `offset` on; `Some(None)` if only markers of transactions follow, `None` if it cannot be read.
+    pub async fn timestamp_at(
+        &mut self,
+        topic: &MetadataResponseTopic,
+        partition: i32,
+        mut offset: i64,
+    ) -> Option<Option<Millis>> {
+        loop {
+            let mut data = self.first_batch(topic, partition, offset, Duration::ZERO).await?;
+            let is_end = offset >= data.high_watermark;
+            if !is_end && data.records.as_ref().is_none_or(|records| records.is_empty()) {
+                data = self.first_batch(topic, partition, offset, DOWNLOAD_WAIT).await?;
+            }
+            let Some((header, batch)) = split(&data.records.unwrap_or_default()).next().transpose().ok()?
+            else {
+                return is_end.then_some(None);
+            };
+            let section = records(&header, &batch).ok()?;
+            let mut all = walk(&section, header.record_count).map_while(Result::ok);
+            if !header.is_control()
+                && let Some(record) =
+                    all.find(|record| header.base_offset + i64::from(record.offset_delta) >= offset)
+            {
+                return Some(timestamp(&header, &record)).filter(|ms| *ms >= 0).map(Some);
+            }
+            offset = Some(header.next_offset()).filter(|next| *next > offset)?;
+        }
+    }
+}
+
+/// A request for each leader.
+fn requests(
+    topics: &[MetadataResponseTopic],
+    at: Millis,
+    isolation: Isolation,
+) -> Vec<(i32, ListOffsetsRequest)> {
+    let mut led: BTreeMap<i32, Vec<_>> = BTreeMap::new();
+    for topic in topics {
+        for (leader, partitions) in by_leader(topic) {
+            led.entry(leader).or_default().push(offsets_of_topic(
+                &name_of(topic),
+                partitions.into_iter(),
+                at,
+            ));
+        }
+    }
+    let request = |topics| offsets_request(topics).with_isolation_level(isolation as i8);
+    led.into_iter().map(|(leader, topics)| (leader, request(topics))).collect()
+}

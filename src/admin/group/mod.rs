@@ -1,0 +1,18 @@
+//! Groups of all types and their offsets. Read first: [`members`] and [`committed`], which the others combine.
+
+pub mod assignment;
+pub mod blocked;
+pub mod committed;
+pub mod delete;
+pub mod lag;
+pub mod list;
+pub mod members;
+pub mod seek;
+pub mod share;
+
+use crate::prelude::*;
+
+/// A group's name for a request.
+pub fn group_id(group: &str) -> GroupId {
+    GroupId(text(group))
+}

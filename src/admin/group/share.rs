@@ -1,0 +1,83 @@
+//! The start offsets of a share group, which correspond to the committed offsets of other groups.
+
+use std::collections::BTreeMap;
+
+use ketcd_protocol::messages::share_group::{
+    AlterShareGroupOffsets, DeleteShareGroupOffsets, DescribeOffsetsOfGroup, DescribeShareGroupOffsets,
+    NamedTopic,
+};
+
+use super::committed::Offsets;
+use crate::client::coordinators::Kind;
+use crate::prelude::*;
+
+/// The numbers of unfinished records, by topic and partition.
+pub type Lags = BTreeMap<(String, i32), i64>;
+
+/// The start offsets and lags in the partitions that the group has begun to read.
+pub async fn start_offsets(cluster: &mut Cluster, group: &str) -> Outcome<(Offsets, Lags)> {
+    let request = |_| DescribeShareGroupOffsets {
+        groups: vec![DescribeOffsetsOfGroup { group: group.into(), topics: None }],
+    };
+    let response = cluster.call_coordinator(Kind::Group, group, request, |response| {
+        response.groups.first().map_or(0, |it| it.error.code())
+    });
+
+    let mut offsets = Offsets::new();
+    let mut lags = Lags::new();
+    for described in response.await?.groups {
+        check(cluster, format!("offsets of group {group:?}"), described.error, described.message)?;
+        for topic in described.topics {
+            for one in topic.partitions {
+                check(cluster, format!("offset of {}-{}", topic.name, one.index), one.error, one.message)?;
+                if one.offset >= 0 {
+                    offsets.entry(topic.name.to_string()).or_default().insert(one.index, one.offset);
+                }
+                if one.lag >= 0 {
+                    lags.insert((topic.name.to_string(), one.index), one.lag);
+                }
+            }
+        }
+    }
+
+    Ok((offsets, lags))
+}
+
+/// Lets a group without members begin again at `offsets`.
+pub async fn alter(cluster: &mut Cluster, group: &str, offsets: &Offsets) -> Outcome {
+    let topics = offsets.iter().map(|(topic, of)| (topic.as_str().into(), of.clone().into_iter().collect()));
+    let request = |_| AlterShareGroupOffsets { group: group.into(), topics: topics.clone().collect() };
+    let response =
+        cluster.call_coordinator(Kind::Group, group, request, |response| response.error.code()).await?;
+    check(
+        cluster,
+        format!("the offsets of group {group:?} were not moved"),
+        response.error,
+        response.message,
+    )?;
+    for topic in response.topics {
+        for one in topic.partitions {
+            let what = format!("the offset of {}-{} was not moved", topic.name, one.index);
+            check(cluster, what, one.error, one.message)?;
+        }
+    }
+    Ok(())
+}
+
+/// Deletes what a group without members has in these topics, which may be a state without a start offset.
+pub async fn delete(cluster: &mut Cluster, group: &str, topics: &[String]) -> Outcome {
+    let topics = topics.iter().map(|topic| NamedTopic { name: topic.as_str().into() });
+    let request = |_| DeleteShareGroupOffsets { group: group.into(), topics: topics.clone().collect() };
+    let response =
+        cluster.call_coordinator(Kind::Group, group, request, |response| response.error.code()).await?;
+    check(cluster, format!("offsets of group {group:?} were not deleted"), response.error, response.message)?;
+    for topic in response.topics.into_iter().filter(|it| it.error != ErrorCode::UnknownTopicOrPartition) {
+        let what = format!("the offsets of {} were not deleted", topic.name);
+        check(cluster, what, topic.error, topic.message)?;
+    }
+    Ok(())
+}
+
+fn check(cluster: &Cluster, what: String, error: ErrorCode, message: Option<String>) -> Outcome {
+    cluster.check(what, error.code(), &message.as_deref().map(text))
+}

@@ -1,0 +1,75 @@
+//! Waiting for a cluster, with a time limit.
+
+use std::time::Duration;
+
+use ketcd_base::types::Clock;
+
+use super::error::{Error, ErrorKind, Outcome};
+
+/// The first pause between two attempts. Each is twice as long as the one before, up to the longest.
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+
+/// Repeats `attempt` for at most `limit` while it fails with a temporary error or, if there is a limit, with an unreachable broker.
+pub async fn retry<T>(limit: Option<Duration>, mut attempt: impl AsyncFnMut() -> Outcome<T>) -> Outcome<T> {
+    let mut backoff = Backoff::start(limit);
+    loop {
+        match attempt().await {
+            Ok(result) => return Ok(result),
+            Err(error) => backoff.pause_after(error).await?,
+        }
+    }
+}
+
+/// As [`retry`], for requests whose broker may be replaced by another. One attempt at a silent host takes the whole `limit`, so its
+/// successor gets one more.
+pub async fn retry_with_failover<T>(
+    limit: Duration,
+    mut attempt: impl AsyncFnMut() -> Outcome<T>,
+) -> Outcome<T> {
+    match retry(Some(limit), &mut attempt).await {
+        Err(error) if error.kind == ErrorKind::Unreachable => attempt().await,
+        ended => ended,
+    }
+}
+
+/// The part of [`retry`] that is compiled once for all its callers.
+struct Backoff {
+    limit: Option<Duration>,
+    begun: Duration,
+    pause: Duration,
+}
+
+impl Backoff {
+    fn start(limit: Option<Duration>) -> Self {
+        Self { limit, begun: Clock::system().elapsed(), pause: PAUSE_MIN }
+    }
+
+    /// Waits until the next attempt. Returns the error if there is to be none.
+    async fn pause_after(&mut self, error: Error) -> Outcome {
+        let may_pass = error.kind == ErrorKind::Temporary
+            || error.kind == ErrorKind::Unreachable && self.limit.is_some();
+        let waited = Clock::system().elapsed().saturating_sub(self.begun);
+        if !may_pass || self.limit.is_some_and(|limit| waited >= limit) {
+            return Err(error);
+        }
+
+        tokio::time::sleep(self.pause).await;
+        self.pause = (self.pause * 2).min(PAUSE_MAX);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[test]
+    fn successor_of_a_broker_that_took_all_the_time_is_asked() {
+        let mut answers = vec![Ok(()), Err(Error::new(ErrorKind::Unreachable, "no response"))];
+        let retried = retry_with_failover(Duration::ZERO, async || answers.pop().unwrap());
+        assert_eq!(retried.now_or_never(), Some(Ok(())));
+    }
+}

@@ -1,0 +1,58 @@
+//! Changes of the cluster that clients request. Each is checked here, and then written to etcd.
+
+pub mod adoption;
+pub mod assignment;
+pub mod auto_create;
+pub mod change_partitions;
+mod cluster;
+mod collisions;
+pub mod configs;
+pub mod delete_topics;
+pub mod elect_leaders;
+pub mod initial_topics;
+pub mod leaving;
+pub mod reassignments;
+mod refusals;
+pub mod topics;
+pub mod undelete;
+
+use std::sync::Arc;
+
+use ketcd_base::sys::files::lock::ignores_case;
+
+use self::auto_create::AutoCreations;
+use self::collisions::Collisions;
+use super::context::BrokerContext;
+use super::election::after_restore::AfterRestore;
+use super::strays::StrayLogs;
+use super::tiering::Tiering;
+
+/// Carries out the changes of topics, partitions, configurations and brokers that clients request.
+pub struct Admin {
+    cx: Arc<BrokerContext>,
+    strays: Arc<StrayLogs>,
+    restore: Arc<AfterRestore>,
+    tiering: Arc<Tiering>,
+    collisions: Collisions,
+    /// The limit of topics that Metadata requests create.
+    pub auto_creations: AutoCreations,
+}
+
+impl Admin {
+    pub fn new(
+        cx: Arc<BrokerContext>,
+        strays: Arc<StrayLogs>,
+        restore: Arc<AfterRestore>,
+        tiering: Arc<Tiering>,
+    ) -> Arc<Self> {
+        let folders_ignore_case = cx.broker_config().log_dirs.iter().any(|directory| ignores_case(directory));
+        Arc::new(Self {
+            cx,
+            strays,
+            restore,
+            tiering,
+            collisions: Collisions::new(folders_ignore_case),
+            auto_creations: AutoCreations::default(),
+        })
+    }
+}

@@ -1,0 +1,242 @@
+//! The broker: connects the modules of the lower layers, and runs the tasks that follow the cluster's metadata.
+//!
+//! Each part has a type that owns its state and holds the parts that it uses. A part uses only those in the rows above its own.
+//!
+//! | module | type | subject |
+//! |---|---|---|
+//! | [`context`] | [`BrokerContext`] | configuration, metadata, logs and partitions |
+//! | `peers` | `Peers` | requests to other brokers |
+//! | [`links`], [`relay`] | | finds broken links to other brokers, and sends requests around them |
+//! | [`auth`] | [`Auth`] | who may do what, and how much |
+//! | [`fetch`], [`replica_fetcher`] | [`Fetches`], `Fetchers` | the leader's and the follower's side of Fetch |
+//! | [`strays`] | [`StrayLogs`] | logs whose topic is not in etcd |
+//! | [`tiering`] | [`Tiering`] | connects tiered partitions to the bucket, and deletes what topics have left there |
+//! | [`election`] | [`Elections`], [`AfterRestore`] | takes leaderships and hands them over |
+//! | [`admin`] | [`Admin`] | changes that clients request |
+//! | [`coordinators`] | [`Coordinators`] | connects the coordinators to their logs |
+//! | [`transactions`], [`share`] | [`Transactions`], [`ShareGroups`] | connect the coordinators to the leaders of partitions |
+//! | [`replicas`] | [`Replicas`] | ISR changes, failed disks, repairs, removal of replicas |
+//! | [`controller`], [`metadata`] | | tasks: what only the controller runs; the backup of the metadata |
+//! | [`reports`] | [`Reports`] | what operators read |
+//!
+//! Read first: [`Broker`], then [`reconcile`], which opens logs and changes roles when the image changes.
+#![cfg(unix)]
+#![deny(unsafe_code)]
+#![cfg_attr(not(test), warn(unused_crate_dependencies))]
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::cast_possible_truncation))]
+
+pub mod admin;
+pub mod auth;
+pub mod context;
+pub mod controller;
+pub mod coordinators;
+pub mod election;
+pub mod errors;
+pub mod fetch;
+pub mod links;
+pub mod metadata;
+mod peers;
+pub mod reconcile;
+pub mod relay;
+pub mod replica_fetcher;
+pub mod replicas;
+pub mod reports;
+pub mod share;
+pub mod strays;
+#[cfg(test)]
+mod tests;
+pub mod tiering;
+pub mod transactions;
+
+use std::sync::{Arc, Weak};
+
+use futures_util::future::BoxFuture;
+use ketcd_base::types::{BrokerId, task};
+use ketcd_config::BrokerConfig;
+use ketcd_metadata::image::ClusterImage;
+use ketcd_security::client::ClientSecurity;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use self::admin::{Admin, undelete};
+use self::auth::Auth;
+use self::context::BrokerContext;
+use self::controller::balance::{self, Balancer};
+use self::coordinators::{Coordinators, internal_topics};
+use self::election::after_restore::{self, AfterRestore};
+use self::election::{Elections, drain, failure_detector};
+use self::fetch::Fetches;
+use self::metadata::response_cache::MetadataResponseCache;
+use self::metadata::{last_address, remote_backup};
+use self::peers::Peers;
+use self::replicas::{Replicas, damage, failed_disks, isr};
+use self::reports::{Reports, status};
+use self::share::ShareGroups;
+use self::strays::StrayLogs;
+use self::tiering::Tiering;
+use self::transactions::Transactions;
+
+/// The parts of one running broker.
+pub struct Broker {
+    pub cx: Arc<BrokerContext>,
+    pub peers: Arc<Peers>,
+    pub auth: Arc<Auth>,
+    pub fetches: Arc<Fetches>,
+    pub strays: Arc<StrayLogs>,
+    pub tiering: Arc<Tiering>,
+    pub elections: Arc<Elections>,
+    pub restore: Arc<AfterRestore>,
+    pub admin: Arc<Admin>,
+    pub coordinators: Arc<Coordinators>,
+    pub transactions: Arc<Transactions>,
+    pub share_groups: Arc<ShareGroups>,
+    pub replicas: Arc<Replicas>,
+    pub reports: Arc<Reports>,
+    pub metadata_responses: MetadataResponseCache,
+}
+
+impl Broker {
+    /// Creates a broker. To be called on the control runtime. It serves no partition before [`reconcile::run`] has applied the first
+    /// image.
+    pub fn new(cx: Arc<BrokerContext>, security: Arc<ClientSecurity>) -> Arc<Self> {
+        Arc::new_cyclic(|broker| {
+            let peers = Peers::new(cx.clone(), security);
+            let strays = StrayLogs::new(cx.clone(), peers.clone());
+            let elections = Elections::new(cx.clone(), peers.clone());
+            let restore = AfterRestore::new(cx.clone(), peers.clone());
+            let tiering = Tiering::new(cx.clone());
+            let admin = Admin::new(cx.clone(), strays.clone(), restore.clone(), tiering.clone());
+            let change_states = run_on(broker, |broker| &broker.share_groups, share::state::change);
+            let write_markers =
+                run_on(broker, |broker| &broker.transactions, transactions::markers::write_all);
+            let coordinators =
+                Coordinators::new(cx.clone(), peers.clone(), admin.clone(), change_states, write_markers);
+            let share_groups =
+                ShareGroups::new(cx.clone(), peers.clone(), admin.clone(), coordinators.clone());
+            let replicas = Replicas::new(
+                cx.clone(),
+                peers.clone(),
+                elections.clone(),
+                coordinators.clone(),
+                share_groups.clone(),
+            );
+            Self {
+                auth: Arc::new(Auth::new(cx.clone())),
+                fetches: Fetches::new(cx.clone()),
+                transactions: Transactions::new(cx.clone(), peers.clone(), coordinators.clone()),
+                reports: Reports::new(
+                    cx.clone(),
+                    strays.clone(),
+                    restore.clone(),
+                    share_groups.clone(),
+                    replicas.clone(),
+                ),
+                metadata_responses: MetadataResponseCache::default(),
+                cx,
+                peers,
+                strays,
+                tiering,
+                elections,
+                restore,
+                admin,
+                coordinators,
+                share_groups,
+                replicas,
+            }
+        })
+    }
+
+    /// Starts what runs until `stop`, except [`reconcile::run`]. Each task gets the part that it uses.
+    pub fn start_tasks(&self, tasks: &TaskTracker, stop: &CancellationToken) {
+        for coordinator in self.coordinators.all() {
+            task::spawn_tracked(tasks, coordinator.run_timers(stop.clone()));
+        }
+        task::spawn_tracked(tasks, election::run(self.elections.clone(), stop.clone()));
+        task::spawn_tracked(tasks, election::by_logs::run(self.elections.clone(), stop.clone()));
+        task::spawn_tracked(tasks, context::clocks::run(self.cx.clone(), stop.clone()));
+        task::spawn_tracked(tasks, context::recovering_logs::run(self.cx.clone(), stop.clone()));
+        task::spawn_tracked(tasks, context::settings_check::run(self.cx.clone(), stop.clone()));
+        task::spawn_tracked(tasks, replicas::set_aside::run(self.cx.clone(), stop.clone()));
+        task::spawn_tracked(tasks, drain::run(self.elections.clone(), stop.clone()));
+        task::spawn_tracked(tasks, failure_detector::run(self.elections.clone(), stop.clone()));
+        task::spawn_tracked(tasks, links::run(self.cx.clone(), self.peers.security.clone(), stop.clone()));
+        let isr_checks = self.replicas.isr_checks.clone();
+        task::spawn_tracked(
+            tasks,
+            links::deposed::run(self.cx.clone(), self.peers.clone(), isr_checks, stop.clone()),
+        );
+        task::spawn_tracked(tasks, isr::run(self.replicas.clone(), stop.clone()));
+        task::spawn_tracked(tasks, damage::run(self.replicas.clone(), stop.clone()));
+        task::spawn_tracked(tasks, failed_disks::run(self.cx.clone(), stop.clone()));
+        task::spawn_tracked(tasks, status::run(self.reports.clone(), stop.clone()));
+        task::spawn_tracked(tasks, last_address::run(self.cx.clone(), stop.clone()));
+        task::spawn_tracked(tasks, fetch::session::cache::run(self.fetches.clone(), stop.clone()));
+        task::spawn_tracked(tasks, share::idle::run(self.share_groups.clone(), stop.clone()));
+        task::spawn_tracked(tasks, share::lost::run(self.share_groups.clone(), stop.clone()));
+        task::spawn_tracked(tasks, controller::run(self.peers.clone(), self.replicas.clone(), stop.clone()));
+        task::spawn_tracked(tasks, after_restore::run(self.restore.clone(), stop.clone()));
+        task::spawn_tracked(tasks, internal_topics::run(self.coordinators.clone(), stop.clone()));
+        let balancer = Balancer {
+            cx: self.cx.clone(),
+            peers: self.peers.clone(),
+            admin: self.admin.clone(),
+            restore: self.restore.clone(),
+        };
+        task::spawn_tracked(tasks, balance::run(balancer, stop.clone()));
+        task::spawn_tracked(tasks, undelete::run(self.admin.clone(), stop.clone()));
+        task::spawn_tracked(tasks, replicas::full_followers::run(self.replicas.clone(), stop.clone()));
+        if self.broker_config().store.url.is_some() {
+            let storage = self.tiering.storage();
+            let groups = self.coordinators.group.clone();
+            let share_states = self.coordinators.share.clone();
+            let backups =
+                remote_backup::run(self.cx.clone(), groups, share_states, storage.clone(), stop.clone());
+            task::spawn_on(&storage.runtime, tasks.track_future(backups));
+        }
+    }
+
+    pub fn id(&self) -> BrokerId {
+        self.cx.id()
+    }
+
+    pub fn image(&self) -> Arc<ClusterImage> {
+        self.cx.image()
+    }
+
+    pub fn broker_config(&self) -> &BrokerConfig {
+        self.cx.broker_config()
+    }
+
+    /// Ends every wait: parked fetches return the data that is there, parked JoinGroup requests return NOT_COORDINATOR.
+    pub fn stop_waiting(&self) {
+        for coordinator in self.coordinators.all() {
+            coordinator.stop();
+        }
+        self.cx.stopping.cancel();
+    }
+
+    /// Steps down from every partition. No further append succeeds.
+    pub fn step_down(&self) {
+        self.replicas.fetchers.stop();
+        for coordinator in self.coordinators.all() {
+            coordinator.step_down();
+        }
+        self.cx.partitions.all().iter().for_each(|partition| partition.close());
+    }
+}
+
+/// Runs the tasks of a coordinator on a part that is built after the coordinator, and holds it. So the references are weak.
+fn run_on<P: Send + Sync + 'static, T: Send + 'static, F: Future + Send + 'static>(
+    broker: &Weak<Broker>,
+    part: fn(&Broker) -> &Arc<P>,
+    run: fn(Weak<P>, T) -> F,
+) -> Box<dyn Fn(T) -> BoxFuture<'static, F::Output> + Send + Sync> {
+    let broker = Weak::clone(broker);
+    Box::new(move |task| {
+        let broker = Weak::clone(&broker);
+        Box::pin(async move {
+            let part = broker.upgrade().map_or_else(Weak::new, |broker| Arc::downgrade(part(&broker)));
+            run(part, task).await
+        })
+    })
+}

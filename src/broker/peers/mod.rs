@@ -1,0 +1,169 @@
+//! Short requests to other brokers over Kafka's protocol.
+
+mod pool;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use ketcd_base::types::BrokerId;
+use ketcd_client::reports::Report;
+use ketcd_client::{BrokerConn, ClientError, Request};
+use ketcd_metadata::image::BrokerImage;
+use ketcd_security::client::ClientSecurity;
+use serde::de::DeserializeOwned;
+
+use self::pool::{ConnectionPools, Registered};
+use super::context::BrokerContext;
+use super::context::links::PROBE_INTERVAL;
+
+/// Other brokers show this name in their logs and metrics.
+pub(super) const CLIENT_ID: &str = "ketcd-broker";
+/// Time limit for opening a connection, and for each response.
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Sends requests to other brokers, and keeps the idle connections.
+pub struct Peers {
+    pub(super) cx: Arc<BrokerContext>,
+    /// How this broker connects to others.
+    pub security: Arc<ClientSecurity>,
+    pools: ConnectionPools,
+}
+
+impl Peers {
+    pub fn new(cx: Arc<BrokerContext>, security: Arc<ClientSecurity>) -> Arc<Self> {
+        Arc::new(Self { cx, security, pools: ConnectionPools::default() })
+    }
+
+    /// Sends a request to another broker. `Err(None)`: that broker is not registered.
+    pub(super) async fn ask_broker<R: BrokerRequest>(
+        &self,
+        to: BrokerId,
+        request: &R,
+    ) -> Result<R::Response, Option<ClientError>> {
+        let registered = (to, self.cx.image().brokers.get(&to).ok_or(None)?.epoch);
+        tokio::select! {
+            biased;
+            response = self.ask_registered(registered, request) => response,
+            error = self.until_link_breaks(to) => {
+                self.pools.close_idle(registered);
+                Err(Some(error))
+            }
+        }
+    }
+
+    /// Has the link probed for as long as a response is late.
+    async fn until_link_breaks(&self, to: BrokerId) -> ClientError {
+        let links = &self.cx.links;
+        // A link that is known to be broken may still carry this request, so only a new failure ends the wait.
+        let sent_at = self.cx.clock.elapsed();
+        loop {
+            tokio::time::sleep(PROBE_INTERVAL).await;
+            if links.has_early_reactions() && links.to(to).broken_at() > Some(sent_at) {
+                let source = std::io::Error::other("the link is broken");
+                return ClientError::Io { address: format!("broker {to}").into(), source };
+            }
+            links.suspect(to);
+        }
+    }
+
+    /// If an idle connection turns out to be closed, sends the request again on another one.
+    async fn ask_registered<R: BrokerRequest>(
+        &self,
+        registered: Registered,
+        request: &R,
+    ) -> Result<R::Response, Option<ClientError>> {
+        let connect = || async { self.connect(registered.0).await?.ok_or(None) };
+        self.pools.ask(registered, request, connect).await
+    }
+
+    /// Connects to another broker; `None` if it is not registered.
+    async fn connect(&self, to: BrokerId) -> Result<Option<BrokerConn>, ClientError> {
+        let listener = self.cx.inter_broker_listener();
+        let address = self.cx.image().brokers.get(&to).and_then(|broker| address_of(broker, listener));
+        let Some(address) = address else { return Ok(None) };
+        BrokerConn::connect_as(&self.security, &address, CLIENT_ID, RESPONSE_TIMEOUT).await.map(Some)
+    }
+
+    /// The other registered brokers.
+    pub(super) fn others(&self) -> Vec<BrokerId> {
+        self.cx.image().brokers.keys().copied().filter(|id| *id != self.cx.id()).collect()
+    }
+
+    /// Reads a list that every other registered broker reports. A version that lacks the report has an empty one.
+    pub(super) async fn lists_of_others<T: DeserializeOwned>(
+        &self,
+        report: &Report<Vec<T>>,
+    ) -> Vec<(BrokerId, Result<Vec<T>, String>)> {
+        let lists = self.others().into_iter().map(|id| async move {
+            let list = match self.ask_broker(id, &ReadReport { broker: id, name: report.name }).await {
+                Ok(json) => report
+                    .decode(json.as_deref().unwrap_or("[]"))
+                    .map_err(|error| format!("broker {id} returns an unreadable list: {error}")),
+                // Without an error, its session has ended since the list was made.
+                Err(error) => Err(format!("broker {id} does not respond: {}", error?)),
+            };
+            Some((id, list))
+        });
+        join_all(lists).await.into_iter().flatten().collect()
+    }
+}
+
+/// Reads an entry of a broker's configuration.
+pub(super) struct ReadReport<'a> {
+    pub broker: BrokerId,
+    pub name: &'a str,
+}
+
+impl BrokerRequest for ReadReport<'_> {
+    type Response = Option<String>;
+
+    async fn send(&self, peer: &mut BrokerConn) -> Result<Self::Response, ClientError> {
+        peer.broker_config_entry(self.broker.get(), self.name).await
+    }
+}
+
+/// A request to another broker. It must be idempotent, because it may be sent twice.
+pub(super) trait BrokerRequest: Sync {
+    type Response: Send;
+
+    /// Sends the request and waits for the response.
+    fn send(&self, peer: &mut BrokerConn)
+    -> impl Future<Output = Result<Self::Response, ClientError>> + Send;
+}
+
+/// A request in the newest version that both brokers know.
+pub(super) struct AtLatestVersion<R>(pub R);
+
+impl<R: Request<Response: Send> + Sync> BrokerRequest for AtLatestVersion<R> {
+    type Response = R::Response;
+
+    async fn send(&self, peer: &mut BrokerConn) -> Result<Self::Response, ClientError> {
+        peer.call(&self.0).await
+    }
+}
+
+/// As [`AtLatestVersion`], for a request that makes the other broker wait for its replicas. With slow replicas, each attempt would fail
+/// within [`RESPONSE_TIMEOUT`].
+pub(super) struct ReplicatedWrite<R> {
+    pub request: R,
+    /// How long that broker waits.
+    pub timeout: Duration,
+}
+
+impl<R: Request<Response: Send> + Sync> BrokerRequest for ReplicatedWrite<R> {
+    type Response = R::Response;
+
+    async fn send(&self, peer: &mut BrokerConn) -> Result<Self::Response, ClientError> {
+        let version = peer.version_of::<R>()?;
+        peer.call_within(&self.request, version, self.timeout + RESPONSE_TIMEOUT).await
+    }
+}
+
+/// Returns the address at which other brokers reach `broker`.
+pub(super) fn address_of(broker: &BrokerImage, listener: Option<&str>) -> Option<String> {
+    let endpoint = broker.inter_broker_endpoint(listener)?;
+    let host = &endpoint.host;
+    let port = endpoint.port;
+    Some(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
+}

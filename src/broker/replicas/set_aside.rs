@@ -1,0 +1,67 @@
+//! Deletes the strays of rule F3 when the retention of their topic has passed since they were set aside.
+
+use std::sync::Arc;
+
+use ketcd_base::types::Millis;
+use ketcd_base::warn;
+use ketcd_config::TopicConfig;
+use ketcd_log::RemovalReason;
+use tokio_util::sync::CancellationToken;
+
+use crate::context::BrokerContext;
+
+/// Checks the strays at each `log.retention.check.interval.ms`, until `stop`.
+pub async fn run(cx: Arc<BrokerContext>, stop: CancellationToken) {
+    let interval = cx.log_dirs.retention_check_interval();
+    while stop.run_until_cancelled(tokio::time::sleep(interval)).await.is_some() {
+        stop.run_until_cancelled(delete_expired(&cx)).await;
+    }
+}
+
+async fn delete_expired(cx: &BrokerContext) {
+    // With an outdated image, this broker would miss a longer retention or an adoption (rule S16).
+    if cx.log_dirs.set_aside(|_| false).is_empty() || !cx.has_current_settings().await {
+        return;
+    }
+
+    let image = cx.image();
+    let mut deletions = Vec::new();
+    for (directory, note) in cx.log_dirs.set_aside(|id| image.topics.contains_key(&id)) {
+        // Without its topic, the retention of a stray is unknown.
+        let Some(topic) = image.topic_by_id(note.topic) else { continue };
+        let age_ms = cx.clock.earliest_ms().saturating_sub(note.at_ms);
+        if let Some(reason) = expiry(&cx.topic_config(&image, &topic.name), age_ms) {
+            deletions.extend(cx.log_dirs.delete_renamed(&reason, |other, _| other == directory));
+        }
+    }
+
+    for (_, deletion) in deletions {
+        if let Err(error) = deletion.await {
+            warn!(%error, "an expired stray cannot be deleted");
+        }
+    }
+}
+
+fn expiry(config: &TopicConfig, age_ms: Millis) -> Option<RemovalReason> {
+    let retention_ms = config.retention_ms?;
+    (config.cleanup_delete && age_ms > retention_ms)
+        .then_some(RemovalReason::StrayExpired { age_ms, retention_ms })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stray_expires_only_if_its_topic_deletes_by_age() {
+        let config = |retention_ms, cleanup_delete| TopicConfig {
+            retention_ms,
+            cleanup_delete,
+            ..TopicConfig::default()
+        };
+        assert!(expiry(&config(Some(10), true), 11).is_some());
+        assert_eq!(expiry(&config(Some(10), true), 10), None);
+        assert_eq!(expiry(&config(Some(10), false), 11), None);
+        assert_eq!(expiry(&config(None, true), Millis::MAX), None);
+    }
+}

@@ -1,0 +1,217 @@
+//! The fetch of a share session: it acquires records in its partitions, and waits if there are none.
+//!
+//! It checks only the partitions in the session's watch, in their order there. One that had records goes to the end, so none starves; one
+//! that had none leaves the watch until it changes, so idle partitions cost nothing.
+
+use std::pin::pin;
+use std::sync::Arc;
+
+use ketcd_base::telemetry::metrics::{self, Flow};
+use ketcd_coordinator::share::partition::Acquisition;
+use ketcd_protocol::error::ErrorCode;
+use ketcd_protocol::messages::share_fetch::RECORD_LIMIT;
+
+use super::ShareGroups;
+use super::loaded::{LeaderPartition, NO_STATE, PendingWrites};
+use super::read::AcquireRequest;
+use super::request::{GRACE, Limits, PartitionResponses, RequestTimes, ShareRequest};
+use super::sessions::{CachedPartition, Session};
+use crate::fetch::FetchError;
+use crate::fetch::cold::DiskWait;
+
+pub(super) struct Fetch<'a> {
+    pub share_groups: &'a ShareGroups,
+    pub asked: &'a ShareRequest<'a>,
+    pub session: &'a Session,
+    pub limits: Limits,
+    pub time: RequestTimes,
+}
+
+/// What one check of the partitions has found.
+#[derive(Default)]
+struct Found {
+    records: Vec<(Arc<CachedPartition>, LeaderPartition, AcquireRequest)>,
+    errors: Vec<(Arc<CachedPartition>, FetchError)>,
+    /// Their state is being loaded, or its write is late.
+    not_ready: Vec<Arc<CachedPartition>>,
+}
+
+impl Fetch<'_> {
+    /// Ends with the first records, or with an error that is new to the member: it would fetch again immediately after an old one.
+    pub async fn run(self, responses: &mut PartitionResponses) {
+        while !self.session.ended.is_cancelled() {
+            let now = tokio::time::Instant::now();
+            let has_passed = |deadline| now >= deadline || self.share_groups.cx.stopping.is_cancelled();
+            let mut steps = self.share_groups.steps_of(self.session);
+            let all_due = self.session.mark_all_if_due(now);
+
+            let mut disk_wait = DiskWait::default();
+            let is_due =
+                has_passed(self.time.deadline) || self.has_min_bytes(&mut steps, &mut disk_wait).await;
+            let found =
+                if is_due { self.acquire(&mut steps, &mut disk_wait).await } else { Found::default() };
+            for (held, source, taking) in found.records {
+                deliver(&held, &source, taking, responses);
+            }
+
+            let new_errors = found.errors.iter().filter(|(held, error)| held.note(error.code)).count();
+            let deadline = self.time.until(!found.not_ready.iter().any(|held| self.is_in_first_load(held)));
+            if new_errors > 0 || has_passed(deadline) || responses.records > 0 {
+                return add_errors(found.not_ready, found.errors, responses);
+            }
+
+            let wakes_at = if has_passed(self.time.deadline) { deadline } else { self.time.deadline };
+            self.wait(wakes_at.min(all_due)).await;
+        }
+    }
+
+    /// Whether a partition that is not ready has just joined the session, and nothing has failed yet.
+    fn is_in_first_load(&self, held: &CachedPartition) -> bool {
+        self.share_groups.cx.clock.elapsed() < held.since + GRACE && !held.slot.load_has_failed()
+    }
+
+    /// The source of a partition, if it is ready. The session watches it from now on.
+    fn source(&self, held: &CachedPartition) -> Result<Option<LeaderPartition>, FetchError> {
+        let watch = &self.session.watch;
+        let key = held.watch_key();
+        held.slot.watches.add(watch, &key);
+
+        let Some(source) = self.share_groups.readable_source(self.asked, held)? else { return Ok(None) };
+        if source.loaded.is_late() {
+            return Ok(None);
+        }
+        source.partition.watch(watch, &key);
+        Ok(Some(source))
+    }
+
+    /// It also returns true if the disk takes too long to tell.
+    async fn has_min_bytes(&self, steps: &mut PendingWrites<'_>, disk_wait: &mut DiskWait) -> bool {
+        let mut lacking =
+            usize::try_from(self.asked.request.min_bytes).unwrap_or(0).min(self.limits.max_bytes);
+        if lacking <= 1 {
+            return true;
+        }
+
+        for held in self.session.marked() {
+            match self.source(&held) {
+                Ok(Some(source)) => {
+                    // After an error, the acquisition finds it again.
+                    let available = disk_wait
+                        .measure(pin!(source.available_bytes(steps, lacking)))
+                        .await
+                        .unwrap_or(lacking);
+                    lacking = lacking.saturating_sub(available);
+                }
+                Err(error) if held.is_new(error.code) => return true,
+                _ => {}
+            }
+            if lacking == 0 || disk_wait.is_over() {
+                return true;
+            }
+        }
+        false
+    }
+
+    async fn acquire(&self, steps: &mut PendingWrites<'_>, disk_wait: &mut DiskWait) -> Found {
+        let request = self.asked.request;
+        let watch = &self.session.watch;
+        let mut found = Found::default();
+        let completes_batches = request.acquire_mode != RECORD_LIMIT;
+        let acquisition =
+            Acquisition::new(request.max_records.into(), completes_batches, request.batch_size.into());
+        let mut taking = AcquireRequest::new(acquisition, self.limits.max_bytes);
+
+        for _ in 0..watch.marked() {
+            let Some(held) = watch.take_first().and_then(|key| self.session.fetched(&key)) else { continue };
+            let acquired = disk_wait.measure(pin!(self.acquire_in(&held, steps, &mut taking))).await;
+            let source = match acquired {
+                Ok(Some(source)) => source,
+                failed => {
+                    watch.mark(&held.watch_key());
+                    match failed {
+                        Err(error) => found.errors.push((held, error)),
+                        Ok(_) => found.not_ready.push(held),
+                    }
+                    continue;
+                }
+            };
+
+            let next = taking.of_next_partition();
+            let is_complete = taking.is_complete();
+            if taking.size_bytes > 0 {
+                watch.mark(&held.watch_key());
+                found.records.push((held, source, taking));
+            } else if is_complete {
+                // Its next record is too large for the rest of the response, or must come alone.
+                watch.mark_first(&held.watch_key());
+            }
+
+            // The locks of the acquired records expire while the disk is read. The next fetch begins with the partitions that are left.
+            if is_complete || (disk_wait.is_over() && !found.records.is_empty()) {
+                break;
+            }
+            taking = next;
+        }
+        found
+    }
+
+    /// Acquires records of one partition, if it is ready.
+    async fn acquire_in(
+        &self,
+        held: &CachedPartition,
+        steps: &mut PendingWrites<'_>,
+        taking: &mut AcquireRequest,
+    ) -> Result<Option<LeaderPartition>, FetchError> {
+        let Some(source) = self.source(held)? else { return Ok(None) };
+        match source.acquire(steps, taking).await {
+            Err(error) if taking.size_bytes == 0 => {
+                *taking = taking.of_next_partition();
+                return Err(error);
+            }
+            // What is acquired is delivered, also after an error: the next fetch finds that again.
+            _ => held.note(ErrorCode::None),
+        };
+        Ok(Some(source))
+    }
+
+    async fn wait(&self, deadline: tokio::time::Instant) {
+        tokio::select! {
+            () = self.session.watch.woken() => {}
+            () = tokio::time::sleep_until(deadline) => {}
+            () = self.session.ended.cancelled() => {}
+            () = self.share_groups.cx.stopping.cancelled() => {}
+        }
+    }
+}
+
+fn add_errors(
+    not_ready: Vec<Arc<CachedPartition>>,
+    mut errors: Vec<(Arc<CachedPartition>, FetchError)>,
+    responses: &mut PartitionResponses,
+) {
+    // Beside records, a partition that is not ready is only silent: after an error the client asks for metadata.
+    if responses.records == 0 {
+        errors.extend(not_ready.into_iter().map(|held| (held, NO_STATE.into())));
+    }
+    for (held, error) in errors {
+        responses.failed(held.id(), error).error = error.code;
+    }
+}
+
+fn deliver(
+    held: &CachedPartition,
+    source: &LeaderPartition,
+    taking: AcquireRequest,
+    responses: &mut PartitionResponses,
+) {
+    let records = taking.acquisition.count();
+    responses.records += records;
+    responses.size_bytes += taking.size_bytes;
+    source.partition.traffic().fetched(taking.size_bytes);
+    metrics::count(Flow::FetchedRecords, records.unsigned_abs());
+    metrics::count(Flow::FetchedBytes, taking.size_bytes as u64);
+
+    let response = responses.partition(held.id());
+    response.records = taking.records;
+    response.acquired = taking.acquisition.acquired;
+}

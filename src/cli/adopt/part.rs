@@ -1,0 +1,177 @@
+//! The adoption of a cluster whose brokers are on several machines: each machine takes over its own logs and describes them in a part. With
+//! the parts of all brokers, the replicas of each partition are compared as if all directories were here.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use ketcd_base::sys::files::{read, small_file};
+use ketcd_base::types::{BrokerId, TopicId, checksum};
+use ketcd_metadata::backup::Backup;
+use ketcd_migration::replicas::{self, Difference, ReplicaLog, brokers_with_replicas};
+use serde::Deserialize;
+use uuid::Uuid;
+
+use super::AdoptArgs;
+use super::new_directory::NewDirectory;
+use super::plan::{Plan, found_logs, replica_logs};
+use super::source::SourceKind;
+use super::summary::{BrokerSummary, Summary};
+use crate::prelude::*;
+
+/// Name of the file in the new directory of a broker.
+const FILE_NAME: &str = "ketcd-part";
+const TITLE: &str = "ketcd-part 1";
+
+/// One broker of a cluster that is taken over.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Part {
+    pub cluster_id: String,
+    system: SourceKind,
+    pub broker: BrokerId,
+    /// The last registration that the new directory proves.
+    pub incarnation: Uuid,
+    pub logs: Vec<(BrokerId, TopicId, i32, ReplicaLog)>,
+    /// How new `metadata` is.
+    age: (i32, i64),
+    /// The metadata of the whole cluster, as this broker knows it.
+    metadata: Backup,
+    /// Earlier versions wrote neither this nor the differences.
+    summary: Option<BrokerSummary>,
+    #[serde(default)]
+    differences: Vec<Difference>,
+}
+
+impl Part {
+    pub fn of(plan: &Plan) -> Self {
+        let original = &plan.original;
+        let broker = plan.brokers().next().expect("the plan of a part has one broker");
+        Self {
+            cluster_id: original.cluster_id.clone(),
+            system: original.system,
+            broker,
+            incarnation: plan.incarnation(broker),
+            logs: found_logs(original).collect(),
+            age: original.age,
+            metadata: original.metadata.clone(),
+            summary: Some(BrokerSummary::of(plan, broker)),
+            differences: plan.differences.clone(),
+        }
+    }
+
+    pub fn encode(&self) -> Outcome<Vec<u8>> {
+        Ok(checksum::add(TITLE, serde_json::to_vec(self)?))
+    }
+
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        serde_json::from_slice(checksum::strip(TITLE, bytes)?).ok()
+    }
+
+    fn check_fits(&self, newest: &Self) -> Outcome {
+        if self.cluster_id != newest.cluster_id {
+            let why = format!(
+                "the parts belong to different clusters: {} and {}",
+                newest.cluster_id, self.cluster_id
+            );
+            return Err(Error::failure(why));
+        }
+        if self.system == SourceKind::ZooKeeper && self.age != newest.age {
+            return Err(Error::failure(format!(
+                "Kafka has run since the part of broker {} was made",
+                self.broker
+            ))
+            .help("remove its new directory, and take that broker over again"));
+        }
+        Ok(())
+    }
+}
+
+/// The cluster that parts make up.
+pub struct Joined {
+    pub metadata: Backup,
+    pub summary: Summary,
+    /// The brokers that have replicas, but no part.
+    pub absent: BTreeSet<BrokerId>,
+}
+
+impl Joined {
+    /// Compares the replicas.
+    pub fn of(parts: &[Part]) -> Outcome<Self> {
+        let newest =
+            parts.iter().max_by_key(|part| part.age).ok_or_else(|| Error::failure("there is no part yet"))?;
+        let mut brokers = BTreeMap::new();
+        for part in parts {
+            part.check_fits(newest)?;
+            if brokers.insert(part.broker, part.incarnation).is_some() {
+                return Err(Error::failure(format!(
+                    "two of the parts describe the same broker: {}",
+                    part.broker
+                )));
+            }
+        }
+
+        let mut metadata = newest.metadata.clone();
+        let before = metadata.image();
+        let found = parts.iter().flat_map(|part| part.logs.iter().copied());
+        let logs = replica_logs(newest.system, found, &before, &brokers);
+        let mut differences = replicas::adopt(&mut metadata, &logs, &brokers);
+        let mut seen = BTreeSet::new();
+        let of_parts = parts.iter().flat_map(|part| &part.differences);
+        differences.extend(of_parts.filter(|one| seen.insert((&one.what, &one.why))).cloned());
+
+        let summaries = parts.iter().filter_map(|part| part.summary.clone()).collect();
+        let summary =
+            Summary::new(&newest.cluster_id, newest.system, &metadata.image(), summaries, differences);
+        let mut absent = brokers_with_replicas(&before);
+        absent.retain(|broker| !brokers.contains_key(broker));
+        Ok(Self { metadata, summary, absent })
+    }
+}
+
+pub fn write_file(plan: &Plan, data: &Path) -> Outcome {
+    let path = data.join(FILE_NAME);
+    let failed = |error| Error::cannot_write(&path, &error);
+    small_file::create_directory_of(&path).map_err(failed)?;
+
+    // It contains the SCRAM credentials of users.
+    small_file::replace_secret(&path, &Part::of(plan).encode()?).map_err(failed)
+}
+
+/// What to do after [`write_file`].
+pub fn next_step(data: &Path) -> String {
+    format!(
+        "When all brokers are taken over, collect their files on one machine: {}. Then: ketcd adopt FILE... --data NEW --yes",
+        data.join(FILE_NAME).display()
+    )
+}
+
+/// Writes the metadata of the cluster into an embedded etcd.
+pub async fn join_files(args: &AdoptArgs, data: &Path) -> Outcome {
+    let parts: Vec<Part> = args.directories.iter().map(|path| read_file(path)).collect::<Outcome<_>>()?;
+    let joined = Joined::of(&parts)?;
+    args.settings.check(&joined.metadata)?;
+    joined.summary.print(data, args.output)?;
+    if !args.is_confirmed() {
+        return Ok(());
+    }
+
+    let new = NewDirectory::take(&args.directories, data)?;
+    new.add_store(&joined.metadata, &args.cluster).await?;
+    new.finish()?;
+
+    let data = data.display();
+    message!(
+        "Done. Copy the metadata to your etcd: ketcd meta copy --data {data} --etcd ADDRESS --cluster NAME"
+    );
+    message!(
+        "Then start each broker on its new directory, with its old settings, that etcd and cluster.name."
+    );
+    Ok(())
+}
+
+fn read_file(path: &Path) -> Outcome<Part> {
+    let bytes = read::small(path, u64::MAX).map_err(|error| Error::cannot_read(path, &error))?;
+    Part::decode(&bytes).ok_or_else(|| {
+        Error::failure("this is neither a directory nor a file that `ketcd adopt --part` has written")
+            .at(path.display())
+    })
+}

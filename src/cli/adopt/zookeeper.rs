@@ -1,0 +1,226 @@
+//! Reads the znodes of a Kafka cluster. Writes nothing.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use ketcd_base::net::{self, relay::Relay};
+use ketcd_base::sys::files::read;
+use ketcd_base::types::{random, task};
+use ketcd_config::{Mode, parse_address};
+use ketcd_log::adopt::{KafkaMode, only_used_by_kafka};
+use ketcd_migration::zookeeper::{self, Refusal, SUBTREES, Znodes, ZooKeeperCluster};
+use ketcd_security::client::{ClientSecurity, ClientSettings};
+use ketcd_security::sasl::jaas::JaasLocation;
+use ketcd_security::tls::TlsSettings;
+use zookeeper_client::{Client, Connector, Error as ClientError, SaslOptions};
+
+use crate::config::{load_options, read_properties};
+use crate::prelude::*;
+
+const DEFAULT_PORT: u16 = 2181;
+/// Time limit for a session with one server to begin.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
+const SESSION_TIMEOUT_MS: u32 = 60_000;
+/// The position of the session timeout in the first request: after the protocol version and a zxid.
+const TIMEOUT_POSITION: usize = 12;
+const REQUESTS_AT_ONCE: usize = 256;
+
+type Properties = BTreeMap<String, String>;
+
+#[derive(Debug, clap::Args)]
+pub struct ZooKeeperArgs {
+    /// Read the metadata from this ZooKeeper, which must run [default: zookeeper.connect of --kafka-config]
+    #[arg(long, value_name = "HOSTS[/CHROOT]")]
+    zookeeper: Option<String>,
+    /// File with Kafka's settings zookeeper.ssl.*; the login is the section Client of the JAAS file in KAFKA_OPTS [default: --kafka-config]
+    #[arg(long, value_name = "FILE")]
+    zookeeper_config: Option<PathBuf>,
+}
+
+impl ZooKeeperArgs {
+    /// `None` if no ZooKeeper is named, or the directories need none.
+    pub async fn read(
+        &self,
+        directories: &[PathBuf],
+        kafka_config: Option<&Path>,
+    ) -> Outcome<Option<ZooKeeperCluster>> {
+        let is_needed = directories.iter().any(|path| only_used_by_kafka(path) == Some(KafkaMode::ZooKeeper));
+        if !is_needed && self.zookeeper.is_none() {
+            return Ok(None);
+        }
+
+        self.read_with(kafka_config, zookeeper::read).await
+    }
+
+    /// Finds a wrong address or login while the brokers still run.
+    pub async fn check(&self, kafka_config: Option<&Path>) -> Outcome {
+        let check = |znodes: &Znodes| match zookeeper::read(znodes) {
+            Ok(_) | Err(Refusal::Registered(_)) => Ok(()),
+            Err(refusal) => Err(refusal),
+        };
+        self.read_with(kafka_config, check).await.map(drop)
+    }
+
+    async fn read_with<T>(
+        &self,
+        kafka_config: Option<&Path>,
+        interpret: fn(&Znodes) -> Result<T, Refusal>,
+    ) -> Outcome<Option<T>> {
+        let mut properties = Properties::new();
+        for file in [kafka_config, self.zookeeper_config.as_deref()].into_iter().flatten() {
+            properties.extend(read_properties(file, |key| {
+                key.starts_with("zookeeper.") || key.starts_with("java.")
+            })?);
+        }
+        let Some(address) = self.zookeeper.as_ref().or(properties.get("zookeeper.connect")) else {
+            return Ok(None);
+        };
+
+        let znodes = copy_znodes(address, &properties).await?;
+        interpret(&znodes)
+            .map(Some)
+            .map_err(|refusal| Error::failure(refusal.to_string()).at(address).help(refusal.repair()))
+    }
+}
+
+/// Tries the servers one after another.
+async fn copy_znodes(address: &str, properties: &Properties) -> Outcome<Znodes> {
+    let (hosts, chroot) = address.split_at(address.find('/').unwrap_or(address.len()));
+    let security = security(properties)?;
+    let connector = connector(properties)?;
+
+    let mut failed = Error::new(ErrorKind::Unreachable, "ZooKeeper cannot be read");
+    for host in hosts.split(',').map(str::trim) {
+        let has_port = host.contains(':') && !host.ends_with(']');
+        let server = if has_port { host.to_owned() } else { format!("{host}:{DEFAULT_PORT}") };
+        let copied = async {
+            let connected =
+                tokio::time::timeout(CONNECT_TIMEOUT, connect(&server, connector.clone(), &security)).await;
+            let client = connected.map_err(|_| unreachable("it does not respond"))??;
+            read_subtrees(&client, chroot.trim_end_matches('/')).await
+        };
+        match copied.await {
+            Err(error) if error.kind == ErrorKind::Unreachable => {
+                failed.details.push(format!("{server}: {error}"))
+            }
+            copied => return copied.map_err(|error| error.at(address)),
+        }
+    }
+    Err(failed
+        .help("ZooKeeper must run, and have a quorum")
+        .help("if it requires TLS or a certificate, name the file with zookeeper.ssl.*: --zookeeper-config server.properties"))
+}
+
+fn security(properties: &Properties) -> Outcome<ClientSecurity> {
+    let get = |name: &str| properties.get(&format!("zookeeper.{name}")).cloned();
+    let is_enabled = get("ssl.client.enable").is_some_and(|value| value.eq_ignore_ascii_case("true"));
+    let tls = is_enabled.then(|| TlsSettings {
+        checks_name: get("ssl.endpoint.identification.algorithm").is_none_or(|name| !name.is_empty()),
+        ..TlsSettings::of_settings(|name| get(name).filter(|value| !value.is_empty()))
+    });
+    ClientSecurity::load(ClientSettings { tls, credentials: None })
+        .map_err(|error| Error::invalid(format!("zookeeper.ssl.*: {error}")))
+}
+
+/// Has the login of the JAAS file, if there is one.
+fn connector(properties: &Properties) -> Outcome<Connector> {
+    let connector = Client::connector().with_fail_eagerly();
+    let variables = load_options(Mode::Broker, None, Vec::new()).env;
+    let Some(location) = JaasLocation::in_properties(properties).or_else(|| JaasLocation::find(&variables))
+    else {
+        return Ok(connector);
+    };
+
+    let file = location.load(read::text).map_err(|error| Error::invalid(error.to_string()))?;
+    let Some(entry) = file.of_zookeeper_client() else { return Ok(connector) };
+    let Some((user, password)) = entry.get("username").zip(entry.get("password")) else {
+        return Err(Error::invalid(
+            "the section Client has no username and password: only DIGEST-MD5 is supported",
+        )
+        .at(location.path.display()));
+    };
+    Ok(connector.with_sasl(SaslOptions::digest_md5(user.to_owned(), password.to_owned())))
+}
+
+/// The library gets the connection through a relay, because only ketcd's TLS reads Java's key stores. The relay's secret is the session
+/// timeout that the library asks for: the server lowers it to its own limit.
+async fn connect(server: &str, connector: Connector, security: &ClientSecurity) -> Outcome<Client> {
+    let (host, _) = parse_address(server).map_err(Error::invalid)?;
+    let socket = net::connect(server, CONNECT_TIMEOUT).await.map_err(unreachable)?.socket;
+    socket.set_nodelay(true)?;
+    let remote = security.secure(socket, host).await.map_err(|error| unreachable(format!("TLS: {error}")))?;
+
+    let timeout_ms = SESSION_TIMEOUT_MS + (random::uuid().as_fields().0 >> 2);
+    let relay = Relay::bind().await?;
+    let address = relay.address()?.to_string();
+    // The library notices the end of its connection.
+    task::spawn(async move { drop(relay.run(remote, &timeout_ms.to_be_bytes(), TIMEOUT_POSITION).await) });
+
+    let connector = connector.with_session_timeout(Duration::from_millis(timeout_ms.into()));
+    connector.connect(&address).await.map_err(|error| client_error("a session", &error))
+}
+
+async fn read_subtrees(client: &Client, chroot: &str) -> Outcome<Znodes> {
+    // A follower may be behind its leader.
+    client.sync("/").await.map_err(|error| client_error("a session", &error))?;
+
+    let mut znodes = Znodes::default();
+    for (root, levels) in SUBTREES {
+        let mut paths = vec![root.to_owned()];
+        for level in 0..=levels {
+            let requests =
+                paths.iter().map(|path| read_znode(client, format!("{chroot}{path}"), level < levels));
+            let found: Vec<_> = stream::iter(requests).buffered(REQUESTS_AT_ONCE).try_collect().await?;
+            for (path, znode) in std::mem::take(&mut paths).into_iter().zip(found) {
+                let Some(Znode { data, children }) = znode else { continue };
+                paths.extend(children.iter().map(|child| format!("{path}/{child}")));
+                znodes.insert(path, data);
+            }
+            if paths.is_empty() {
+                break;
+            }
+        }
+    }
+    Ok(znodes)
+}
+
+struct Znode {
+    data: Vec<u8>,
+    children: Vec<String>,
+}
+
+async fn read_znode(client: &Client, path: String, with_children: bool) -> Outcome<Option<Znode>> {
+    let read = async {
+        let (data, stat) = client.get_data(&path).await?;
+        let children = if with_children && stat.num_children > 0 {
+            client.list_children(&path).await?
+        } else {
+            Vec::new()
+        };
+        Ok(Znode { data, children })
+    };
+    match read.await {
+        Err(ClientError::NoNode) => Ok(None),
+        read => read.map(Some).map_err(|error| client_error(&path, &error)),
+    }
+}
+
+fn client_error(what: &str, error: &ClientError) -> Error {
+    // ZooKeeper's `SESSIONCLOSEDREQUIRESASLAUTH`.
+    const SASL_IS_REQUIRED: i32 = -124;
+    match error {
+        ClientError::NoAuth | ClientError::AuthFailed | ClientError::UnexpectedErrorCode(SASL_IS_REQUIRED) => {
+            Error::failure(format!("ZooKeeper refuses {what} without the right login: {error}"))
+                .help("log in as Kafka does: KAFKA_OPTS=-Djava.security.auth.login.config=FILE, or with its certificate")
+        }
+        ClientError::BadArguments(why) => Error::invalid(format!("{what}: {why}")),
+        ClientError::NoHosts => unreachable("it has closed the connection"),
+        _ => unreachable(error),
+    }
+}
+
+fn unreachable(why: impl ToString) -> Error {
+    Error::new(ErrorKind::Unreachable, why.to_string())
+}

@@ -1,0 +1,35 @@
+//! `ketcd cluster traffic`: shows records and bytes per second.
+
+pub use ketcd_admin::cluster::traffic::{status_of, traffic};
+
+use crate::prelude::*;
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  ketcd cluster traffic
+  ketcd cluster traffic -o json | jq '.[-1].records_in'
+
+A broker keeps its samples in memory: those of a broker that has stopped are missing in the sums.")]
+pub struct TrafficArgs {
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+/// Runs the command.
+pub async fn run(args: TrafficArgs) -> Outcome {
+    let mut cluster = connect(&args.common.connect).await?;
+    let samples = traffic(&mut cluster).await?;
+    let table = Table::new(&["TIME", "RECORDS/S IN", "BYTES/S IN", "RECORDS/S OUT", "BYTES/S OUT"]);
+    args.common.output.list(
+        &samples,
+        table.if_empty("no samples yet: a broker takes one every 5 s"),
+        |it| {
+            let time = jiff::Timestamp::from_millisecond(it.at_ms).ok().map(|time| time.to_string());
+            let rates = [it.records_in, it.bytes_in, it.records_out, it.bytes_out];
+            let [records_in, bytes_in, records_out, bytes_out] = rates.map(|rate| format!("{rate:.1}"));
+            json!([time, records_in, bytes_in, records_out, bytes_out])
+        },
+    )?;
+    cluster.gaps.check()
+}

@@ -1,0 +1,115 @@
+//! `ketcd config describe|set|unset`: the configuration of a running cluster.
+
+use clap::Args;
+use ketcd_client::admin::configs::{ConfigValue, Resource};
+
+use crate::prelude::*;
+
+/// Whose configuration.
+#[derive(Debug, Args)]
+#[group(multiple = false)]
+pub struct ResourceArgs {
+    /// Only this broker [default: all brokers]
+    #[arg(long, value_name = "ID")]
+    broker: Option<i32>,
+    /// A topic
+    #[arg(long, value_name = "TOPIC")]
+    topic: Option<String>,
+    /// A group
+    #[arg(long, value_name = "GROUP")]
+    group: Option<String>,
+}
+
+impl ResourceArgs {
+    fn resource(&self) -> Resource {
+        match (self.broker, &self.topic, &self.group) {
+            (Some(id), _, _) => Resource::Broker(id),
+            (_, Some(topic), _) => Resource::Topic(topic.clone()),
+            (_, _, Some(group)) => Resource::Group(group.clone()),
+            _ => Resource::AllBrokers,
+        }
+    }
+}
+
+/// Options of `ketcd config describe`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ketcd config describe                       # what was set for all brokers at run time
+  ketcd config describe --broker 1 --all
+  ketcd config describe --topic orders -o json")]
+pub struct DescribeArgs {
+    /// Include the values that were not set at run time
+    #[arg(short, long)]
+    all: bool,
+    #[command(flatten)]
+    resource: ResourceArgs,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+/// Options of `ketcd config set`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ketcd config set log.retention.ms=3d
+  ketcd config set --broker 1 log.cleaner.threads=2
+  ketcd config set --topic orders retention.ms=1h min.insync.replicas=2
+  ketcd config set --group workers share.auto.offset.reset=earliest
+
+`ketcd config explain KEY` shows whether a key can change at run time. Set the other keys in the broker's file.")]
+pub struct SetArgs {
+    /// Keys and their values; times such as 7d and sizes such as 1GiB are understood
+    #[arg(value_name = "KEY=VALUE", required = true, value_parser = key_value)]
+    configs: Vec<(String, String)>,
+    #[command(flatten)]
+    resource: ResourceArgs,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+/// Options of `ketcd config unset`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ketcd config unset log.retention.ms
+  ketcd config unset --broker 1 log.cleaner.threads")]
+pub struct UnsetArgs {
+    /// Keys to remove, so that the broker's file or the default applies again
+    #[arg(value_name = "KEY", required = true)]
+    keys: Vec<String>,
+    #[command(flatten)]
+    resource: ResourceArgs,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+/// Runs `ketcd config describe`.
+pub async fn describe(args: DescribeArgs) -> Outcome {
+    let resource = args.resource.resource();
+    let mut shown = connect(&args.common.connect).await?.describe_configs(&resource).await?;
+    shown.retain(|config| args.all || config.source.is_dynamic());
+    let none = format!("nothing was set at run time for {resource}");
+    let table = Table::new(&["KEY", "VALUE", "SET FOR"]).wide(&["CHANGE"]).if_empty(&none);
+    args.common.output.list(&shown, table, |ConfigValue { key, value, source, read_only, is_hidden }| {
+        let value = if *is_hidden { Some("(hidden)") } else { value.as_deref() };
+        json!([key, value, source.name(), if *read_only { "restart" } else { "run time" }])
+    })
+}
+
+/// Runs `ketcd config set`.
+pub async fn set(args: SetArgs) -> Outcome {
+    let resource = args.resource.resource();
+    let changes = args.configs.iter().map(|(key, value)| (key.as_str(), Some(value.as_str())));
+    connect(&args.connect).await?.alter_configs(&resource, changes).await?;
+    let keys: Vec<&str> = args.configs.iter().map(|(key, _)| key.as_str()).collect();
+    output::line(format!("{resource}: set {}", keys.join(", ")))
+}
+
+/// Runs `ketcd config unset`.
+pub async fn unset(args: UnsetArgs) -> Outcome {
+    let resource = args.resource.resource();
+    let changes = args.keys.iter().map(|key| (key.as_str(), None));
+    connect_to_delete(&args.connect).await?.alter_configs(&resource, changes).await?;
+    output::line(format!("{resource}: unset {}", args.keys.join(", ")))
+}

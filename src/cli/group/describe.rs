@@ -1,0 +1,119 @@
+//! `ketcd group describe`: groups of all types in one view.
+
+use ketcd_admin::group::assignment;
+use ketcd_admin::group::members::{Group, describe_existing};
+
+use crate::prelude::*;
+
+/// Options of `ketcd group describe`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  ketcd group describe billing
+  ketcd group describe billing -o wide
+  ketcd group describe billing -o json | jq '.[0].members[].assignment'")]
+pub struct DescribeArgs {
+    /// Names of the groups
+    #[arg(value_name = "GROUP", required = true)]
+    groups: Vec<String>,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+/// Runs the command.
+pub async fn run(args: DescribeArgs) -> Outcome {
+    let mut cluster = connect(&args.common.connect).await?;
+    let mut groups = Vec::new();
+    for group in &args.groups {
+        groups.push(describe_existing(&mut cluster, group).await?);
+    }
+    args.common.output.print(&groups, |format| Screen::pages(groups.iter().map(|group| page(group, format))))
+}
+
+fn page(group: &Group, format: Format) -> Screen {
+    let mut head = format!("group {}  {}  {}", group.group, group.kind, group.state);
+    if let Some(epoch) = group.epoch
+        && let Some(assignment) = group.assignment_epoch
+    {
+        head.push_str(&format!("  epoch {epoch}  assignment epoch {assignment}"));
+    }
+    if group.kind == "classic" && !group.protocol_type.is_empty() {
+        head.push_str(&format!("  protocol {}", group.protocol_type));
+    }
+    if !group.assignor.is_empty() {
+        head.push_str(&format!("  assignor {}", group.assignor));
+    }
+    head.push_str(&format!("  {}", count(group.members.len(), "member")));
+    if let Some(coordinator) = group.coordinator {
+        head.push_str(&format!("  coordinator {coordinator}"));
+    }
+    let table = Table::new(&["MEMBER", "CLIENT", "HOST", "PARTITIONS", "ASSIGNMENT"]);
+    let table = table.wide(&["INSTANCE", "RACK", "EPOCH", "TARGET"]).rows(&group.members, |it| {
+        let owned = it.assignment.as_ref();
+        let partitions = owned.map(|owned| owned.values().map(Vec::len).sum::<usize>());
+        // Only if it differs from the current assignment.
+        let target = it.target.as_ref().filter(|target| Some(*target) != owned).map(assignment::text);
+        let owned = owned.map(assignment::text);
+        json!([it.member, it.client, it.host, partitions, owned, it.instance, it.rack, it.epoch, target])
+    });
+    match format {
+        Format::Plain => table.render(format),
+        _ if group.members.is_empty() => Screen::line(head),
+        _ => Screen::line(head) + table.render(format),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ketcd_admin::group::members::{Member, Partitions};
+
+    use super::*;
+
+    fn group() -> Group {
+        Group {
+            group: "billing".to_owned(),
+            kind: "consumer",
+            state: "Reconciling".to_owned(),
+            coordinator: Some(1),
+            protocol_type: "consumer".to_owned(),
+            assignor: "uniform".to_owned(),
+            epoch: Some(7),
+            assignment_epoch: Some(7),
+            members: vec![Member {
+                member: "m-1".to_owned(),
+                instance: None,
+                client: "py".to_owned(),
+                host: "127.0.0.1".to_owned(),
+                rack: None,
+                epoch: Some(6),
+                assignment: Some(Partitions::from([("orders".to_owned(), vec![0, 1, 2])])),
+                target: Some(Partitions::from([("orders".to_owned(), vec![0])])),
+            }],
+        }
+    }
+
+    #[test]
+    fn page_shows_epochs_members_and_partitions() {
+        assert_eq!(
+            page(&group(), Format::Wide),
+            "\
+group billing  consumer  Reconciling  epoch 7  assignment epoch 7  assignor uniform  1 member  coordinator 1
+MEMBER  CLIENT  HOST       PARTITIONS  ASSIGNMENT  INSTANCE  RACK  EPOCH  TARGET
+m-1     py      127.0.0.1  3           orders:0-2  -         -     6      orders:0
+"
+        );
+        let empty = Group { members: Vec::new(), kind: "classic", epoch: None, ..group() };
+        assert_eq!(
+            page(&empty, Format::Table),
+            "group billing  classic  Reconciling  protocol consumer  assignor uniform  0 members  coordinator 1\n"
+        );
+    }
+
+    #[test]
+    fn group_json_shape_is_stable() {
+        assert_eq!(
+            serde_json::to_string(&[group()]).unwrap(),
+            r#"[{"group":"billing","type":"consumer","state":"Reconciling","coordinator":1,"protocol_type":"consumer","assignor":"uniform","epoch":7,"assignment_epoch":7,"members":[{"member":"m-1","instance":null,"client":"py","host":"127.0.0.1","rack":null,"epoch":6,"assignment":{"orders":[0,1,2]},"target":{"orders":[0]}}]}]"#
+        );
+    }
+}

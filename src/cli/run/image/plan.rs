@@ -1,0 +1,268 @@
+//! Decides what a container of the image `kafka` runs. Pure.
+
+use ketcd_admin::{Error, ErrorKind, Outcome};
+use ketcd_client::reports::{Message, Problem, ProblemKind};
+use ketcd_config::{Settings, protocol_of_listener};
+
+use super::quorum::{Address, Quorum, Voter};
+
+const OWN_ETCD: &str = "give the brokers an etcd in KETCD_ETCD_ENDPOINTS, as deploy/compose.yaml does";
+const ALLOW_OPEN_ETCD: &str = "on a network that you trust, set KETCD_ETCD_INSECURE=true in all containers";
+const VOTERS: &str = "controller.quorum.voters";
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Plan {
+    /// A broker with the etcd that its settings name.
+    AsConfigured,
+    /// A broker with the embedded etcd. It has a warning if its settings describe a larger cluster.
+    Single { warning: Option<Problem> },
+    /// A member of the voters' etcd, a broker that uses that etcd, or both.
+    Cluster { quorum: Quorum, member: Option<MemberPlan>, has_broker: bool },
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub struct MemberPlan {
+    pub advertised: Address,
+    pub listener: Address,
+}
+
+impl Plan {
+    fn separate(cause: &str, repair: &str) -> Self {
+        let warning = Message {
+            fact: &format!("this broker is a cluster of its own: {cause}"),
+            consequence: "it shares no topics with the other brokers",
+            repair,
+        }
+        .of(ProblemKind::SeparateCluster, 1);
+        Self::Single { warning: Some(warning) }
+    }
+
+    pub const fn has_broker(&self) -> bool {
+        !matches!(self, Self::Cluster { has_broker: false, .. })
+    }
+
+    /// The value for `etcd.endpoints`.
+    pub fn endpoints(&self) -> Option<String> {
+        match self {
+            Self::AsConfigured => None,
+            Self::Single { .. } => Some("embedded".to_owned()),
+            Self::Cluster { quorum, .. } => Some(quorum.endpoints()),
+        }
+    }
+}
+
+#[allow(clippy::struct_excessive_bools, reason = "they are independent facts")]
+pub struct Container {
+    pub settings: Settings,
+    pub host_name: String,
+    /// Bitnami's list of `ID@HOST:PORT:DIRECTORY`.
+    pub initial_controllers: String,
+    pub has_endpoints_variable: bool,
+    pub has_embedded_store: bool,
+    pub has_data_of_kafka: bool,
+    pub clients_authenticate: bool,
+    pub uses_zookeeper: bool,
+}
+
+impl Container {
+    pub fn plan(&self) -> Outcome<Plan> {
+        if self.has_endpoints_variable
+            || (self.settings.is_set_by_user("etcd.endpoints") && !self.has_embedded_store)
+        {
+            return Ok(Plan::AsConfigured);
+        }
+
+        let voters = self.voters();
+        if voters.is_empty() {
+            return Ok(self.without_voters());
+        }
+        if let [only] = &*voters
+            && self.is_broker()
+            && self.is_controller()
+        {
+            return Ok(self.as_only_voter(only));
+        }
+        if self.has_embedded_store {
+            return Ok(Plan::separate(
+                "its volume has the metadata of a single broker",
+                "for one cluster, copy the records that you need, and start with new volumes",
+            ));
+        }
+        if self.is_secured() && !self.settings.boolean("etcd.insecure") {
+            return self.without_open_etcd(voters.len());
+        }
+
+        let quorum = quorum_of(&voters, &self.settings)?;
+        let member = self.is_controller().then(|| self.member(&quorum)).transpose()?;
+        Ok(Plan::Cluster { quorum, member, has_broker: self.is_broker() })
+    }
+
+    /// Whether a listener has the default of the admin port, which a file for Kafka knows nothing of.
+    pub fn takes_admin_port(&self) -> bool {
+        let admin = self.settings.text("admin.listen").and_then(|text| Address::parse(&text).ok());
+        !self.settings.is_set_by_user("admin.listen")
+            && admin.is_some_and(|admin| self.addresses().any(|own| own.port == admin.port))
+    }
+
+    /// The settings for ZooKeeper do not list the other brokers, so there are only signs of them.
+    fn without_voters(&self) -> Plan {
+        let factors = ["default.replication.factor", "offsets.topic.replication.factor"];
+        let wants_replicas =
+            factors.iter().any(|key| self.settings.is_set_by_user(key) && self.settings.integer(key) > 1);
+        if self.uses_zookeeper && (self.id() > Some(1) || wants_replicas) {
+            return Plan::separate(
+                "ZooKeeper is not used",
+                &format!("for several brokers, name them in {VOTERS}, or {OWN_ETCD}"),
+            );
+        }
+        Plan::Single { warning: None }
+    }
+
+    fn as_only_voter(&self, voter: &str) -> Plan {
+        let names_another =
+            Voter::parse(voter).is_ok_and(|voter| !self.is(&voter) && !voter.address.is_local());
+        if names_another && self.id() > Some(1) {
+            return Plan::separate(
+                &format!("it does not join the voter {voter}"),
+                &format!("name all controllers in {VOTERS}"),
+            );
+        }
+        Plan::Single { warning: None }
+    }
+
+    /// Any client that reaches an open etcd can create users and ACLs (rule X15).
+    fn without_open_etcd(&self, voters: usize) -> Outcome<Plan> {
+        let why = "the settings ask for authentication, ACLs or a secure controller listener, but the etcd that replaces the controllers \
+                   has no TLS";
+        if voters == 1 && self.is_broker() {
+            return Ok(Plan::separate(
+                why,
+                &format!("{ALLOW_OPEN_ETCD} and start with new volumes, or {OWN_ETCD}"),
+            ));
+        }
+        Err(refusal(why)
+            .help(ALLOW_OPEN_ETCD)
+            .help("or give the brokers an etcd with TLS in KETCD_ETCD_ENDPOINTS"))
+    }
+
+    fn member(&self, quorum: &Quorum) -> Outcome<MemberPlan> {
+        if self.has_data_of_kafka {
+            return Err(refusal("the volume has data of Apache Kafka, which is left as it is")
+                .help("start with new volumes, or move the data as docs/migration.md says"));
+        }
+
+        let own: Vec<&Voter> = quorum.voters.iter().filter(|voter| self.is(voter)).collect();
+        let [own] = *own else {
+            return Err(refusal("this node has the role controller, but is not exactly one of the voters")
+                .help(format!("name each controller as NODE_ID@HOST:PORT in {VOTERS}")));
+        };
+        let listener =
+            self.controller_listener().unwrap_or(Address { host: String::new(), port: own.address.port });
+
+        let peer_port = listener.for_peers().port;
+        if self.addresses().any(|address| address.port == peer_port) {
+            return Err(refusal(&format!(
+                "etcd needs port {peer_port} beside the controller's port {}, but a listener has it",
+                listener.port
+            ))
+            .help("give one of them another port"));
+        }
+        Ok(MemberPlan { advertised: own.address.clone(), listener })
+    }
+
+    fn is(&self, voter: &Voter) -> bool {
+        if voter.id.is_some() {
+            return voter.id == self.id();
+        }
+
+        let Address { host, port } = &voter.address;
+        let has_host =
+            host.eq_ignore_ascii_case(&self.host_name) || self.addresses().any(|own| own.host == *host);
+        has_host && self.controller_listener().is_none_or(|listener| listener.port == *port)
+    }
+
+    fn voters(&self) -> Vec<String> {
+        let initial = self
+            .initial_controllers
+            .split(',')
+            .filter_map(|entry| Some(entry.trim().rsplit_once(':')?.0.to_owned()));
+        let lists = [
+            self.settings.list(VOTERS),
+            initial.collect(),
+            self.settings.list("controller.quorum.bootstrap.servers"),
+        ];
+        lists.into_iter().find(|list| !list.is_empty()).unwrap_or_default()
+    }
+
+    fn id(&self) -> Option<i64> {
+        ["node.id", "broker.id"]
+            .into_iter()
+            .find(|key| self.settings.is_set_by_user(key))
+            .map(|key| self.settings.integer(key))
+    }
+
+    fn is_broker(&self) -> bool {
+        self.has_role("broker")
+    }
+
+    fn is_controller(&self) -> bool {
+        self.has_role("controller")
+    }
+
+    /// The default file of Kafka's image has both roles.
+    fn has_role(&self, role: &str) -> bool {
+        let roles = self.settings.list("process.roles");
+        roles.is_empty() || roles.iter().any(|own| own.eq_ignore_ascii_case(role))
+    }
+
+    fn is_secured(&self) -> bool {
+        let is_secure = protocol_of_listener(&self.settings, &self.controller_listener_name())
+            .is_some_and(|protocol| protocol.has_tls() || protocol.has_sasl());
+        is_secure || self.clients_authenticate || self.settings.text("authorizer.class.name").is_some()
+    }
+
+    fn controller_listener_name(&self) -> String {
+        self.settings.list("controller.listener.names").into_iter().next().unwrap_or_default()
+    }
+
+    fn controller_listener(&self) -> Option<Address> {
+        let wanted = self.controller_listener_name();
+        let listeners = self.settings.list("listeners");
+        let address = listeners.iter().find_map(|listener| {
+            let (name, address) = listener.split_once("://")?;
+            name.trim().eq_ignore_ascii_case(&wanted).then_some(address)
+        })?;
+        Address::parse(address).ok()
+    }
+
+    fn addresses(&self) -> impl Iterator<Item = Address> {
+        let listeners =
+            ["listeners", "advertised.listeners"].into_iter().flat_map(|key| self.settings.list(key));
+        listeners.filter_map(|listener| Address::parse(&listener).ok())
+    }
+}
+
+fn quorum_of(entries: &[String], settings: &Settings) -> Outcome<Quorum> {
+    let parse = |entry: &String| {
+        Voter::parse(entry).map_err(|why| {
+            refusal(&format!("{entry:?} is not a voter: {why}")).help("write NODE_ID@HOST:PORT")
+        })
+    };
+    let voters = entries.iter().map(parse).collect::<Outcome<Vec<_>>>()?;
+
+    if let Some(local) = voters.iter().find(|voter| voter.address.is_local())
+        && voters.iter().any(|voter| !voter.address.is_local())
+    {
+        return Err(refusal(&format!("other containers cannot reach the voter at {}", local.address))
+            .help(format!("give all containers the same {VOTERS}, with the names of their services")));
+    }
+    Ok(Quorum {
+        voters,
+        user: settings.text("etcd.user"),
+        password: settings.text("etcd.password").map(Into::into),
+    })
+}
+
+fn refusal(cause: &str) -> Error {
+    Error::new(ErrorKind::InvalidConfig, cause)
+}

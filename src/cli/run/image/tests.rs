@@ -1,0 +1,91 @@
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ketcd_config::{LoadOptions, Mode};
+
+use super::plan::{Container, Plan};
+
+const VOTER: &str = "NODE_ID=2 PROCESS_ROLES=broker,controller CONTROLLER_LISTENER_NAMES=CONTROLLER LOG_DIRS=/nonexistent \
+                     LISTENERS=PLAINTEXT://:9092,CONTROLLER://:9093 ADVERTISED_LISTENERS=PLAINTEXT://b:9092 \
+                     CONTROLLER_QUORUM_VOTERS=1@a:9093,2@b:9093,3@c:9093";
+const SASL: &str = "LISTENER_SECURITY_PROTOCOL_MAP=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,OUT:SASL_PLAINTEXT \
+                    LISTENERS=PLAINTEXT://:9092,CONTROLLER://:9093,OUT://:9094 SASL_ENABLED_MECHANISMS=SCRAM-SHA-256";
+
+/// The second of three voters, with some other `KAFKA_*`. An empty value removes a variable.
+fn container(changes: &str) -> Container {
+    let pairs = VOTER.split(' ').chain(changes.split(' ')).filter_map(|pair| pair.split_once('='));
+    let mut env: BTreeMap<_, _> =
+        pairs.map(|(name, value)| (format!("KAFKA_{name}"), value.to_owned())).collect();
+    env.retain(|_, value| !value.is_empty());
+
+    let process =
+        LoadOptions::from_process(Mode::Broker, Arc::new(|_| Err(std::io::ErrorKind::NotFound.into())));
+    super::inspect(&LoadOptions { env, ..process }).unwrap()
+}
+
+fn runs(container: &Container) -> String {
+    match container.plan() {
+        Ok(Plan::AsConfigured) => "as configured".to_owned(),
+        Ok(Plan::Single { warning }) => {
+            warning.map_or_else(|| "single".to_owned(), |warning| format!("warning: {}", warning.text))
+        }
+        Ok(Plan::Cluster { member: Some(member), has_broker, .. }) => {
+            format!(
+                "etcd at {} on {}{}",
+                member.advertised,
+                member.listener,
+                if has_broker { ", broker" } else { "" }
+            )
+        }
+        Ok(Plan::Cluster { quorum, .. }) => format!("broker of {}", quorum.endpoints()),
+        Err(error) => format!("refused: {}", error.cause),
+    }
+}
+
+#[test]
+fn roles_and_voters_decide_what_runs() {
+    let both = "etcd at b:9093 on :9093, broker";
+    for (changes, expected) in [
+        ("", both),
+        ("PROCESS_ROLES=controller LISTENERS=controller://b:9093", "etcd at b:9093 on b:9093"),
+        ("PROCESS_ROLES=broker NODE_ID=4", "broker of http://a:9093,http://b:9093,http://c:9093"),
+        ("PROCESS_ROLES=broker CONTROLLER_QUORUM_VOTERS=1@[::2]:9093", "broker of http://[::2]:9093"),
+        ("CONTROLLER_QUORUM_VOTERS=2@b:9093", "single"),
+        ("CONTROLLER_QUORUM_VOTERS= ZOOKEEPER_CONNECT=z:2181 NODE_ID=1", "single"),
+        ("CONTROLLER_QUORUM_VOTERS= CONTROLLER_QUORUM_BOOTSTRAP_SERVERS=a:9093,b:9093", both),
+        ("CONTROLLER_QUORUM_VOTERS= INITIAL_CONTROLLERS=1@a:9093:x,2@b:9093:y", both),
+        ("ETCD_ENDPOINTS=http://etcd:2379", "as configured"),
+        (&format!("{SASL} ETCD_INSECURE=true"), both),
+    ] {
+        assert_eq!(runs(&container(changes)), expected, "{changes}");
+    }
+}
+
+#[test]
+fn cluster_that_cannot_be_mapped_is_refused_or_warned_of() {
+    for (changes, outcome, cause) in [
+        (SASL, "refused", "has no TLS"),
+        ("LISTENER_SECURITY_PROTOCOL_MAP=PLAINTEXT:PLAINTEXT,CONTROLLER:SSL", "refused", "has no TLS"),
+        ("NODE_ID=4", "refused", "one of the voters"),
+        (
+            "CONTROLLER_QUORUM_VOTERS= CONTROLLER_QUORUM_BOOTSTRAP_SERVERS=a:9093,c:9093",
+            "refused",
+            "one of the voters",
+        ),
+        ("CONTROLLER_QUORUM_VOTERS=1@a:9093,2@localhost:9093", "refused", "cannot reach"),
+        ("CONTROLLER_QUORUM_VOTERS=1@a,2@b", "refused", "no port"),
+        ("LISTENERS=PLAINTEXT://:9393,CONTROLLER://:9093", "refused", "9393"),
+        (&format!("{SASL} PROCESS_ROLES=broker CONTROLLER_QUORUM_VOTERS=1@a:9093"), "warning", "has no TLS"),
+        ("CONTROLLER_QUORUM_VOTERS= CONTROLLER_QUORUM_BOOTSTRAP_SERVERS=a:9093", "warning", "does not join"),
+        ("CONTROLLER_QUORUM_VOTERS= ZOOKEEPER_CONNECT=z:2181", "warning", "ZooKeeper"),
+    ] {
+        let runs = runs(&container(changes));
+        assert!(runs.starts_with(outcome) && runs.contains(cause), "{changes}: {runs}");
+    }
+}
+
+#[test]
+fn volume_with_other_metadata_gets_no_etcd() {
+    assert!(runs(&Container { has_embedded_store: true, ..container(SASL) }).starts_with("warning"));
+    assert!(runs(&Container { has_data_of_kafka: true, ..container("") }).starts_with("refused"));
+}

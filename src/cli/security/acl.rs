@@ -1,0 +1,183 @@
+//! `ketcd acl`: ACLs, over Kafka's protocol.
+
+use std::convert::Infallible;
+
+use ketcd_admin::acl::word;
+pub use ketcd_admin::acl::{AclRow, rows};
+use ketcd_client::admin::acls::{self, Filter};
+use ketcd_security::Principal;
+use ketcd_security::authorizer::{
+    ANY, AclEntry, CLUSTER, Operation, PatternType, Permission, ResourcePattern, ResourceType,
+};
+
+use crate::prelude::*;
+
+commands! {
+    /// The commands of `ketcd acl`.
+    AclCommand {
+        /// Allow or deny operations on a topic, a group, a transactional id or the cluster
+        Add(AddArgs) => add,
+        /// List ACLs
+        List(ListArgs) => list,
+        /// Delete ACLs
+        Delete(DeleteArgs) => delete,
+    }
+}
+
+/// The resource of an ACL.
+#[derive(Debug, Clone, clap::Args)]
+#[group(multiple = false)]
+struct ResourceArgs {
+    /// Topic; * for all
+    #[arg(long, value_name = "TOPIC")]
+    topic: Option<String>,
+    /// Group; * for all
+    #[arg(long, value_name = "GROUP")]
+    group: Option<String>,
+    /// Transactional id; * for all
+    #[arg(long, value_name = "ID")]
+    transactional_id: Option<String>,
+    /// The cluster
+    #[arg(long)]
+    cluster: bool,
+}
+
+impl ResourceArgs {
+    fn get(&self) -> Option<(ResourceType, &str)> {
+        let named = [
+            (ResourceType::Topic, &self.topic),
+            (ResourceType::Group, &self.group),
+            (ResourceType::TransactionalId, &self.transactional_id),
+        ];
+        let named = named.into_iter().find_map(|(kind, name)| Some((kind, name.as_deref()?)));
+        named.or(self.cluster.then_some((ResourceType::Cluster, CLUSTER)))
+    }
+}
+
+/// The name of a user; `User:NAME`, as Kafka's tools write it, is the same.
+fn user(text: &str) -> Result<String, Infallible> {
+    Ok(text.strip_prefix("User:").unwrap_or(text).to_owned())
+}
+
+/// Options of `ketcd acl add`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  ketcd acl add --user alice --topic orders --operation read,write
+  ketcd acl add --user alice --group billing- --prefixed --operation read
+  ketcd acl add --user '*' --topic secret --operation all --deny
+
+Operations: all, read, write, create, delete, alter, describe, cluster-action, describe-configs, alter-configs, \
+idempotent-write. A consumer needs read on its topics and its group, a producer write on its topics.")]
+pub struct AddArgs {
+    /// User; * for all
+    #[arg(long, value_name = "USER", value_parser = user)]
+    user: String,
+    #[command(flatten)]
+    resource: ResourceArgs,
+    /// Match all resources whose names start with this name (pattern type PREFIXED)
+    #[arg(long)]
+    prefixed: bool,
+    /// Operations, separated by commas
+    #[arg(long, value_name = "OPERATION", required = true, value_delimiter = ',', value_parser = operation)]
+    operation: Vec<Operation>,
+    /// Deny instead of allow
+    #[arg(long)]
+    deny: bool,
+    /// Only for clients with this IP address, or in a subnet such as 10.1.0.0/16
+    #[arg(long, value_name = "ADDRESS", default_value = ANY)]
+    host: String,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+/// Options of `ketcd acl list`.
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  ketcd acl list\n  ketcd acl list --user alice\n  ketcd acl list --topic orders"
+)]
+pub struct ListArgs {
+    /// Only the ACLs of this user
+    #[arg(long, value_name = "USER", value_parser = user)]
+    user: Option<String>,
+    #[command(flatten)]
+    resource: ResourceArgs,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+/// Options of `ketcd acl delete`.
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  ketcd acl delete --user alice\n  ketcd acl delete --user alice --topic orders --yes"
+)]
+pub struct DeleteArgs {
+    /// Delete the ACLs of this user
+    #[arg(long, value_name = "USER", value_parser = user)]
+    user: String,
+    #[command(flatten)]
+    resource: ResourceArgs,
+    /// Only the ACLs with this host, as `ketcd acl list -o wide` shows it
+    #[arg(long, value_name = "ADDRESS")]
+    host: Option<String>,
+    /// Do not ask for confirmation
+    #[arg(short = 'y', long)]
+    yes: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+pub fn operation(text: &str) -> Result<Operation, String> {
+    // Kafka writes `DescribeConfigs` and `DESCRIBE_CONFIGS`.
+    let letters = |name: &str| name.to_ascii_lowercase().replace(['-', '_'], "");
+    let found = Operation::ALL.iter().find(|operation| letters(&word(operation)) == letters(text));
+    found.copied().ok_or_else(|| {
+        format!("operations are {}", Operation::ALL.iter().map(word).collect::<Vec<_>>().join(", "))
+    })
+}
+
+fn principal(user: &str) -> String {
+    Principal::user(user).to_string()
+}
+
+async fn add(args: AddArgs) -> Outcome {
+    let Some((kind, name)) = args.resource.get() else {
+        return Err(Error::invalid("the resource is missing")
+            .help("add --topic, --group, --transactional-id or --cluster"));
+    };
+    let mut cluster = connect(&args.connect).await?;
+    let pattern = if args.prefixed { PatternType::Prefixed } else { PatternType::Literal };
+    let permission = if args.deny { Permission::Deny } else { Permission::Allow };
+    let resource = ResourcePattern { kind, pattern, name: name.to_owned() };
+    for operation in args.operation.iter().copied() {
+        let entry =
+            AclEntry { principal: principal(&args.user), host: args.host.clone(), operation, permission };
+        acls::create(&mut cluster.first, &(resource.clone(), entry)).await?;
+    }
+    let operations = args.operation.iter().map(word).collect::<Vec<_>>().join(", ");
+    output::line(format!("{} {operations} on {} {name} for {}", word(&permission), word(&kind), args.user))
+}
+
+async fn list(args: ListArgs) -> Outcome {
+    let mut cluster = connect(&args.common.connect).await?;
+    let filter =
+        Filter { resource: args.resource.get(), principal: args.user.as_deref().map(principal), host: None };
+    let table = Table::new(&["PRINCIPAL", "PERMISSION", "OPERATION", "RESOURCE", "NAME", "PATTERN"]);
+    args.common.output.list(
+        &rows(&mut cluster, &filter).await?,
+        table.wide(&["HOST"]).if_empty("no ACLs"),
+        |it| json!([it.principal, it.permission, it.operation, it.resource, it.name, it.pattern, it.host]),
+    )
+}
+
+async fn delete(args: DeleteArgs) -> Outcome {
+    let resource = args.resource.get();
+    let of = resource.map_or_else(String::new, |(kind, name)| format!(" on {} {name}", word(&kind)));
+    let from = args.host.as_ref().map_or_else(String::new, |host| format!(" from {host}"));
+    let mut cluster =
+        connect_and_confirm(&args.connect, args.yes, &format!("delete the ACLs for {}{of}{from}", args.user))
+            .await?;
+    let filter = Filter { resource, principal: Some(principal(&args.user)), host: args.host };
+    let deleted = acls::delete_all(&mut cluster.first, &filter).await?;
+    output::line(format!("deleted {}", count(deleted, "ACL")))
+}

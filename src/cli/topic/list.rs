@@ -1,0 +1,81 @@
+//! `ketcd topic list`: Metadata of all topics.
+
+use ketcd_admin::topic::list::{ListQuery, Retention};
+pub use ketcd_admin::topic::list::{ListedTopic, list};
+
+use super::undelete;
+use super::usage::UsageArgs;
+use crate::prelude::*;
+
+/// Options of `ketcd topic list`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  ketcd topic list
+  ketcd topic list --internal -o wide
+  ketcd topic list --records --size --rate --retention
+  ketcd topic list -o json | jq -r '.[].name'")]
+pub struct ListArgs {
+    /// List the deleted topics that can be undeleted instead
+    #[arg(long, conflicts_with_all = ["internal", "size", "rate", "retention", "records"])]
+    deleted: bool,
+    #[command(flatten)]
+    wanted: ListOptions,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+/// What the list includes.
+#[derive(Debug, Clone, Copy, clap::Args)]
+pub struct ListOptions {
+    /// Include internal topics
+    #[arg(long)]
+    pub internal: bool,
+    #[command(flatten)]
+    pub usage: UsageArgs,
+    /// Add how long records are kept
+    #[arg(long)]
+    pub retention: bool,
+    /// Add the number of records; it is too high for topics with compaction or transactions
+    #[arg(long)]
+    pub records: bool,
+}
+
+/// Runs the command.
+pub async fn run(args: ListArgs) -> Outcome {
+    let mut cluster = connect(&args.common.connect).await?;
+    if args.deleted {
+        return undelete::list(&mut cluster, args.common.output).await;
+    }
+    let ListOptions { internal, usage, retention, records } = args.wanted;
+    let topics = list(&mut cluster, ListQuery { internal, usage: usage.query(), retention, records }).await?;
+    let table = Table::new(&["NAME", "PARTITIONS", "REPLICAS", "HEALTH"]).wide(&["ID", "INTERNAL"]);
+    let table = usage.columns(table).last(retention.then_some("RETENTION").as_slice());
+    let table = table.last(records.then_some("RECORDS").as_slice());
+    let table = table.if_empty("no topics yet; create one: ketcd topic create NAME");
+    args.common.output.list(&topics, table, |it| {
+        let health = match (it.leaderless_partitions, it.under_replicated_partitions) {
+            (0, 0) => "ok".to_owned(),
+            (0, behind) => match it.under_min_isr_partitions {
+                Some(refusing) => format!("{refusing} refusing writes"),
+                None => format!("{behind} under-replicated"),
+            },
+            (none, _) => format!("{none} without leader"),
+        };
+        let cells = json!([it.name, it.partitions, it.replication_factor, health, it.id, it.internal]);
+        let mut cells = usage.cells(cells, it.usage, args.common.output.format);
+        if retention && let Some(cells) = cells.as_array_mut() {
+            cells.push(json!(it.retention.as_ref().map(Retention::text)));
+        }
+        if let Some((cells, count)) = cells.as_array_mut().zip(it.count.as_ref()) {
+            let is_marked = count.records_are_incomplete && args.common.output.format != Format::Plain;
+            cells.push(if is_marked {
+                json!(format!("{} or more", count.records))
+            } else {
+                json!(count.records)
+            });
+        }
+        cells
+    })?;
+    cluster.gaps.check()
+}

@@ -1,0 +1,108 @@
+//! `ketcd txn hanging`: open transactions in partitions whose coordinator does not know them (KIP-664). Consumers with `read_committed` stop
+//! there.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use ketcd_base::types::Clock;
+
+use super::open::{OpenTransaction, describe_producers, open_in};
+use crate::prelude::*;
+
+/// Options of `ketcd txn hanging`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  ketcd txn hanging
+  ketcd txn hanging --topic orders --abort")]
+pub struct HangingArgs {
+    /// Only this topic (repeatable)
+    #[arg(long, value_name = "TOPIC")]
+    topic: Vec<String>,
+    /// Only transactions without a write for this time; must be longer than the timeout of any transaction
+    #[arg(long, value_name = "TIME", default_value = "20m", value_parser = humantime::parse_duration)]
+    older_than: Duration,
+    /// Abort them
+    #[arg(long)]
+    abort: bool,
+    /// Do not ask for confirmation
+    #[arg(short = 'y', long)]
+    yes: bool,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+/// Runs the command.
+pub async fn run(args: HangingArgs) -> Outcome {
+    let mut cluster = connect(&args.common.connect).await?;
+    let mut open = open_transactions(&mut cluster, &args.topic).await?;
+    let before = Clock::system().now_ms() - i64::try_from(args.older_than.as_millis()).unwrap_or(i64::MAX);
+    open.retain(|one| one.last_timestamp < before);
+    if !open.is_empty() {
+        let known = known_partitions(&mut cluster, &open).await?;
+        open.retain(|one| !known.contains(&(one.producer_id, format!("{}-{}", one.topic, one.partition))));
+    }
+    let table = Table::new(&["PARTITION", "PRODUCER", "FROM OFFSET"]).wide(&["EPOCH"]);
+    args.common.output.list(&open, table.if_empty("no hanging transactions"), |it| {
+        let partition = format!("{}-{}", it.topic, it.partition);
+        json!([partition, it.producer_id, it.start_offset, it.producer_epoch])
+    })?;
+    if args.abort && !open.is_empty() {
+        check_before_deleting(&args.common.connect, &mut cluster).await?;
+        confirm(args.yes, &format!("abort {}", count(open.len(), "transaction")))?;
+        for one in &open {
+            abort(&mut cluster, one).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Every open transaction in the partitions of `topics`, or of all topics.
+async fn open_transactions(cluster: &mut Cluster, topics: &[String]) -> Outcome<Vec<OpenTransaction>> {
+    let names: Vec<&str> = topics.iter().map(String::as_str).collect();
+    let found = cluster.refresh((!names.is_empty()).then_some(names.as_slice()), false).await?.topics.clone();
+    let mut open = Vec::new();
+    for topic in found {
+        cluster.check(format_args!("topic {:?}", name_of(&topic)), topic.error_code, &None)?;
+        open.extend(open_in(cluster, &topic).await?);
+    }
+    Ok(open)
+}
+
+/// The partitions that the coordinators will end, with their producers.
+async fn known_partitions(
+    cluster: &mut Cluster,
+    open: &[OpenTransaction],
+) -> Outcome<BTreeSet<(i64, String)>> {
+    let mut known = BTreeSet::new();
+    for described in describe_producers(cluster, open).await? {
+        // A coordinator that is not heard may be about to commit.
+        let described = described?;
+        known.extend(described.partitions.into_iter().map(|partition| (described.producer_id, partition)));
+    }
+    Ok(known)
+}
+
+async fn abort(cluster: &mut Cluster, one: &OpenTransaction) -> Outcome {
+    let mut topic = cluster.topic(&one.topic).await?;
+    topic.partitions.retain(|partition| partition.partition_index == one.partition);
+    let request = |partitions| {
+        let topic =
+            write_txn_markers_request::WritableTxnMarkerTopic::default().with_name(topic_name(&one.topic));
+        let marker = write_txn_markers_request::WritableTxnMarker::default()
+            .with_producer_id(ProducerId(one.producer_id))
+            .with_producer_epoch(one.producer_epoch)
+            .with_coordinator_epoch(one.coordinator_epoch.max(0))
+            .with_transaction_result(false)
+            .with_topics(vec![topic.with_partition_indexes(partitions)]);
+        WriteTxnMarkersRequest::default().with_markers(vec![marker])
+    };
+    for response in cluster.call_leaders(&topic, request).await? {
+        let topics = response.markers.iter().flat_map(|marker| &marker.topics);
+        for partition in topics.flat_map(|topic| &topic.partitions) {
+            let what = format_args!("the transaction in {}-{} was not aborted", one.topic, one.partition);
+            cluster.check(what, partition.error_code, &None)?;
+        }
+    }
+    output::line(format!("{}-{}: aborted", one.topic, one.partition))
+}

@@ -1,0 +1,99 @@
+//! Records in a partition which of its replicas the controller has moved automatically, so that any later controller can move them
+//! back. Pure.
+
+use std::collections::BTreeSet;
+
+use ketcd_base::types::BrokerId;
+use ketcd_metadata::image::PartitionImage;
+use ketcd_metadata::keys::{OriginalAssignment, Substitute};
+
+/// The replicas of a partition before its reassignment.
+pub fn original_replicas(state: &PartitionImage) -> Vec<BrokerId> {
+    state.replicas.iter().copied().filter(|id| !state.adding.contains(id)).collect()
+}
+
+/// The replicas of a partition after its reassignment.
+pub fn target_replicas(state: &PartitionImage) -> Vec<BrokerId> {
+    state.replicas.iter().copied().filter(|id| !state.removing.contains(id)).collect()
+}
+
+/// What to record when the controller moves the replicas of `before` to `target`, or cancels their move (`None`). `is_unasked`: nobody has
+/// asked to move the replicas of this broker. The old substitutes stay in the record, because the move may be cancelled.
+pub fn displaced(
+    before: &PartitionImage,
+    target: Option<&[BrokerId]>,
+    is_unasked: impl Fn(BrokerId) -> bool,
+) -> Option<Box<OriginalAssignment>> {
+    let original = original_replicas(before);
+    let present = target_replicas(before);
+    let mut substitutes: BTreeSet<_> =
+        before.substitutes(&original).chain(before.substitutes(&present)).collect();
+    let target = target.unwrap_or(&present);
+    // A plan puts a new replica at the position of the one that it replaces.
+    let removed = present.iter().filter(|id| !target.contains(id));
+    for (&from, &id) in removed.zip(target.iter().filter(|id| !present.contains(id))) {
+        let earlier = before.substitutes(&present).find(|one| one.id == from).map(|one| one.replaces);
+        let replaces =
+            earlier.or_else(|| is_unasked(from).then_some(from)).filter(|replaces| *replaces != id);
+        substitutes.extend(replaces.map(|replaces| Substitute { id, replaces }));
+    }
+    let replicas: BTreeSet<_> = original.iter().chain(target).copied().collect();
+    (!substitutes.is_empty())
+        .then(|| Box::new(OriginalAssignment { substitutes, replicas: Vec::from_iter(replicas) }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ids(ids: &[i32]) -> Vec<BrokerId> {
+        ids.iter().copied().map(BrokerId).collect()
+    }
+
+    fn on(replicas: &[i32]) -> PartitionImage {
+        PartitionImage { replicas: ids(replicas), ..PartitionImage::default() }
+    }
+
+    /// The state after a complete move of the controller, while the brokers `gone` are gone.
+    fn moved(before: &PartitionImage, target: &[i32], gone: &[i32]) -> PartitionImage {
+        let displaced = displaced(before, Some(&ids(target)), |id| gone.contains(&id.get()));
+        PartitionImage { displaced, ..on(target) }
+    }
+
+    fn pairs(state: &PartitionImage) -> Vec<(i32, i32)> {
+        state.substitutes(&state.replicas).map(|one| (one.id.get(), one.replaces.get())).collect()
+    }
+
+    #[test]
+    fn only_replicas_of_brokers_that_are_gone_get_substitutes() {
+        assert_eq!(pairs(&moved(&on(&[5, 3, 6]), &[2, 4, 1], &[5, 6])), [(1, 6), (2, 5)]);
+        assert_eq!(moved(&on(&[1, 3, 5]), &[1, 3, 2], &[]).displaced, None);
+    }
+
+    #[test]
+    fn substitute_is_remembered_through_other_moves_until_its_replica_is_back() {
+        let replaced = moved(&on(&[1, 3, 5]), &[1, 3, 2], &[5]);
+        assert_eq!(pairs(&moved(&replaced, &[2, 1, 3], &[])), [(2, 5)], "another leader");
+        assert_eq!(pairs(&moved(&replaced, &[1, 4, 2], &[])), [(2, 5)], "another replica is drained");
+        assert_eq!(pairs(&moved(&replaced, &[1, 3, 4], &[])), [(4, 5)], "the substitute is drained");
+        assert_eq!(pairs(&moved(&replaced, &[1, 3, 4], &[2])), [(4, 5)], "the substitute is gone too");
+        let back = moved(&replaced, &[1, 3, 5], &[]);
+        assert!(pairs(&back).is_empty());
+        assert!(pairs(&moved(&back, &[1, 3, 2], &[])).is_empty(), "a drain to the former substitute");
+    }
+
+    #[test]
+    fn substitute_is_remembered_if_the_controller_cancels_the_move_back() {
+        let back = moved(&moved(&on(&[1, 5]), &[1, 2], &[5]), &[1, 5], &[]);
+        let moving =
+            PartitionImage { replicas: ids(&[1, 5, 2]), adding: ids(&[5]), removing: ids(&[2]), ..back };
+        let cancelled = PartitionImage { displaced: displaced(&moving, None, |_| true), ..on(&[1, 2]) };
+        assert_eq!(pairs(&cancelled), [(2, 5)]);
+    }
+
+    #[test]
+    fn assignment_through_an_earlier_version_has_no_substitutes() {
+        let replaced = moved(&on(&[1, 3, 5]), &[1, 3, 2], &[5]);
+        assert!(pairs(&PartitionImage { replicas: ids(&[1, 4, 2]), ..replaced }).is_empty());
+    }
+}

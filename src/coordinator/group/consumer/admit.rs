@@ -1,0 +1,208 @@
+//! Validates a heartbeat. All checks run before any state changes.
+
+use ketcd_config::GroupConfig;
+use ketcd_protocol::error::ErrorCode;
+
+use super::ConsumerGroup;
+use super::member::{LEAVE, LEAVE_STATIC, Member, MemberState, Owned};
+use crate::group::command::{ConsumerGroupHeartbeat, ConsumerHeartbeat, Name, Partitions};
+use crate::group::context::Context;
+use crate::group::heartbeats::{Refused, unknown_member};
+use crate::group::regex::TopicPattern;
+
+/// An accepted heartbeat.
+#[derive(Debug)]
+pub(super) struct Admitted {
+    /// The member's id.
+    pub(super) member: Name,
+    /// The topics that match the request's pattern, if the group does not have that pattern yet.
+    pub(super) matched: Option<Vec<Name>>,
+}
+
+/// Checks that do not depend on the group (Kafka's `throwIfConsumerGroupHeartbeatRequestIsInvalid`).
+pub fn validate(settings: &GroupConfig, request: &ConsumerGroupHeartbeat) -> Result<(), Refused> {
+    let blank = |text: &str| text.trim().is_empty();
+    let invalid = |message: &str| Err(Refused::new(ErrorCode::InvalidRequest, message));
+    if !settings.consumer_protocol_enabled {
+        let error = ErrorCode::UnsupportedVersion;
+        return Err(Refused::new(error, error.message()));
+    }
+    // With version 0 the coordinator may assign the id; for later versions the caller generates no fresh id.
+    let must_have_id = request.epoch > 0 || request.epoch == LEAVE || request.fresh_member.is_empty();
+    if blank(&request.member) && must_have_id {
+        return invalid("MemberId can't be empty.");
+    }
+    if blank(&request.group) {
+        return invalid("GroupId can't be empty.");
+    }
+    if request.instance.as_deref().is_some_and(blank) {
+        return invalid("InstanceId can't be empty.");
+    }
+    if request.rack.as_deref().is_some_and(blank) {
+        return invalid("RackId can't be empty.");
+    }
+    if request.epoch == 0 {
+        if request.rebalance_timeout_ms == -1 {
+            return invalid("RebalanceTimeoutMs must be provided in first request.");
+        }
+        if request.owned.as_ref().is_none_or(|owned| !owned.is_empty()) {
+            return invalid("TopicPartitions must be empty when (re-)joining.");
+        }
+        if request.topic_names.is_none() && request.topic_regex.is_none() {
+            return invalid(
+                "Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when (re-)joining.",
+            );
+        }
+    } else if request.epoch == LEAVE_STATIC && request.instance.is_none() {
+        return invalid("InstanceId can't be null.");
+    } else if request.epoch < LEAVE_STATIC {
+        return invalid("MemberEpoch is invalid.");
+    }
+    if let Some(assignor) = &request.server_assignor
+        && !settings.consumer_assignors.contains(assignor)
+    {
+        let supported = settings.consumer_assignors.iter().map(AsRef::as_ref).collect::<Vec<_>>().join(",");
+        let message =
+            format!("ServerAssignor {assignor} is not supported. Supported assignors: {supported}.");
+        return Err(Refused::new(ErrorCode::UnsupportedAssignor, message));
+    }
+    Ok(())
+}
+
+impl ConsumerGroup {
+    /// Checks a valid join or heartbeat against the group.
+    pub(super) fn admit(
+        &self,
+        context: &Context<'_>,
+        heartbeat: &ConsumerHeartbeat,
+    ) -> Result<Admitted, Refused> {
+        let request = &heartbeat.request;
+        self.check_size(context, &request.member)?;
+        let joins = request.epoch == 0;
+        let id = if request.member.is_empty() { &request.fresh_member } else { &request.member };
+        let known = match &request.instance {
+            None => match self.members.get(id) {
+                None if !joins => return Err(unknown_member(id, &self.group)),
+                known => known,
+            },
+            Some(instance) => match self.static_member(instance) {
+                None if joins => None,
+                Some(owner) if joins => {
+                    // The owner itself joins again if it lost the response to its first join.
+                    let is_free = owner.is_classic() || owner.current.epoch == LEAVE_STATIC;
+                    if !is_free && owner.id != *id {
+                        return Err(unreleased(id, instance, owner));
+                    }
+                    Some(owner)
+                }
+                _ => Some(self.check_instance(id, instance)?),
+            },
+        };
+        if let Some(known) = known {
+            check_epoch(known, request)?;
+        }
+        let matched = self.new_matches(context, heartbeat, known)?;
+        Ok(Admitted { member: id.clone(), matched })
+    }
+
+    /// A full group accepts only heartbeats of its members.
+    pub(super) fn check_size(&self, context: &Context<'_>, member: &Name) -> Result<(), Refused> {
+        let max = context.settings.consumer_max_size;
+        if self.members.len() < max || self.members.contains_key(member) {
+            return Ok(());
+        }
+        let message = format!("The consumer group has reached its maximum capacity of {max} members.");
+        Err(Refused::new(ErrorCode::GroupMaxSizeReached, message))
+    }
+
+    pub(super) fn static_member(&self, instance: &str) -> Option<&Member> {
+        self.members.get(self.index.statics.get(instance)?)
+    }
+
+    /// The member of a request, found by its instance id if it has one.
+    pub(super) fn known_member(&self, member: &str, instance: Option<&str>) -> Result<&Member, Refused> {
+        match instance {
+            None => self.members.get(member).ok_or_else(|| unknown_member(member, &self.group)),
+            Some(instance) => self.check_instance(member, instance),
+        }
+    }
+
+    /// Checks that the member with this instance id is `member`.
+    pub(super) fn check_instance(&self, member: &str, instance: &str) -> Result<&Member, Refused> {
+        let Some(owner) = self.static_member(instance) else {
+            let message = format!("Instance id {instance} is unknown.");
+            return Err(Refused::new(ErrorCode::UnknownMemberId, message));
+        };
+        if &*owner.id != member {
+            let message = format!(
+                "Static member {member} with instance id {instance} was fenced by member {}.",
+                owner.id
+            );
+            return Err(Refused::new(ErrorCode::FencedInstanceId, message));
+        }
+        Ok(owner)
+    }
+
+    /// Resolves the request's pattern if no member subscribes to it yet.
+    fn new_matches(
+        &self,
+        context: &Context<'_>,
+        heartbeat: &ConsumerHeartbeat,
+        known: Option<&Member>,
+    ) -> Result<Option<Vec<Name>>, Refused> {
+        let pattern = heartbeat.request.topic_regex.as_ref().filter(|pattern| !pattern.is_empty());
+        let Some(pattern) = pattern else { return Ok(None) };
+        if known.and_then(Member::pattern) == Some(pattern) || self.matches.contains_key(pattern) {
+            return Ok(None);
+        }
+        let invalid = |message: String| Refused::new(ErrorCode::InvalidRegularExpression, message);
+        let compiled = TopicPattern::new(pattern).map_err(invalid)?;
+        let matched = compiled.resolve(context.image, &heartbeat.visible);
+        matched.map(Some).map_err(|error| invalid(error.to_string()))
+    }
+}
+
+fn unreleased(member: &str, instance: &str, owner: &Member) -> Refused {
+    let message = format!(
+        "Static member {member} with instance id {instance} cannot join the group because the instance id is owned by {} member.",
+        owner.id
+    );
+    Refused::new(ErrorCode::UnreleasedInstanceId, message)
+}
+
+/// The epoch must be the member's present one. The previous one is accepted if the member owns only partitions
+/// assigned to it: it lost the response with the new epoch. Epoch 0 joins again.
+fn check_epoch(member: &Member, request: &ConsumerGroupHeartbeat) -> Result<(), Refused> {
+    let current = &member.current;
+    let fenced = |how: &str| {
+        let message = format!(
+            "The consumer group member has a {how} member epoch ({}) than the one known by the group coordinator ({}). \
+             The member must abandon all its partitions and rejoin.",
+            request.epoch, current.epoch
+        );
+        Err(Refused::new(ErrorCode::FencedMemberEpoch, message))
+    };
+    if request.epoch != 0 && request.epoch > current.epoch {
+        return fenced("greater");
+    }
+    if request.epoch != 0
+        && request.epoch < current.epoch
+        && (request.epoch != current.previous_epoch || !is_subset(request.owned.as_ref(), &current.assigned))
+    {
+        return fenced("smaller");
+    }
+    if current.state == MemberState::Unknown && request.owned.as_ref().is_none_or(|owned| !owned.is_empty()) {
+        let message = "The consumer group member is in a unknown state. The member must abandon all its partitions and rejoin.";
+        return Err(Refused::new(ErrorCode::FencedMemberEpoch, message));
+    }
+    Ok(())
+}
+
+/// Whether all of `owned` is assigned; false if the member did not send its partitions.
+fn is_subset(owned: Option<&Partitions>, assigned: &Owned) -> bool {
+    owned.is_some_and(|owned| {
+        owned.iter().all(|(topic, partitions)| {
+            assigned.get(topic).is_some_and(|assigned| partitions.iter().all(|p| assigned.contains_key(p)))
+        })
+    })
+}

@@ -1,0 +1,63 @@
+//! CreatePartitions (key 37), v0-3. Increases the number of partitions of topics.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use kafka_protocol::messages::create_partitions_request::{
+    CreatePartitionsAssignment, CreatePartitionsTopic,
+};
+use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
+use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
+use ketcd_base::types::BrokerId;
+use ketcd_broker::errors::ApiError;
+
+use super::dispatch::access::{Access, Operation};
+use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
+use super::dispatch::outcome::{check_once, timeout, with_outcome};
+use super::dispatch::quotas::MutationQuota;
+use super::dispatch::wire::repeated;
+
+/// In earlier versions, a client above its mutation quota is throttled but not refused (KIP-599).
+const FIRST_VERSION_WITH_QUOTAS: i16 = 3;
+
+impl AsyncApi for CreatePartitionsRequest {
+    const VERSIONS: Versions = 0..=3;
+
+    async fn handle(self, context: RequestContext, access: Access) -> Self::Response {
+        let repeated = repeated(self.topics.iter().map(|topic| topic.name.clone()));
+        let mut mutations = MutationQuota::new(&context, FIRST_VERSION_WITH_QUOTAS);
+        let image = context.broker.image();
+        let timeout = timeout(self.timeout_ms);
+        let validate_only = self.validate_only;
+        let created = self.topics.into_iter().map(|topic| {
+            let existing = image.topic(&topic.name).map_or(0, |topic| topic.partitions.len());
+            let partitions = usize::try_from(topic.count).unwrap_or(0).saturating_sub(existing);
+            let allowed = access.topic(Operation::Alter, &topic.name).map_err(ApiError::from);
+            let counted = allowed.and_then(|()| mutations.count(if validate_only { 0 } else { partitions }));
+            let admitted = counted.and(check_once(&repeated, &topic.name, "topic"));
+            create(&context, topic, admitted, validate_only, timeout)
+        });
+        let created: Vec<_> = created.collect();
+        let response = CreatePartitionsResponse::default().with_results(join_all(created).await);
+        response.with_throttle_time_ms(mutations.throttle_time_ms())
+    }
+}
+
+async fn create(
+    context: &RequestContext,
+    topic: CreatePartitionsTopic,
+    admitted: Result<(), ApiError>,
+    validate_only: bool,
+    timeout: Duration,
+) -> CreatePartitionsTopicResult {
+    let replicas = |one: CreatePartitionsAssignment| one.broker_ids.iter().map(|id| BrokerId(id.0)).collect();
+    let added = topic.assignments.map(|assignments| assignments.into_iter().map(replicas).collect());
+    let created = async {
+        admitted?;
+        let name = &topic.name;
+        let who = context.who();
+        context.broker.admin.create_partitions(name, topic.count, added, validate_only, timeout, &who).await
+    };
+    let outcome = created.await;
+    with_outcome!(CreatePartitionsTopicResult::default().with_name(topic.name), outcome)
+}

@@ -1,0 +1,108 @@
+//! DeleteTopics (key 20), v1-6. Marks topics for deletion; v6 names them by name or by id.
+//!
+//! - The id of a topic that etcd does not contain, or whose deletion can be undone, deletes the logs that brokers still have for it.
+
+use std::collections::BTreeMap;
+
+use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
+use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
+use kafka_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
+use ketcd_base::types::TopicId;
+use ketcd_broker::admin::delete_topics::Deletions;
+use ketcd_broker::errors::ApiError;
+use ketcd_metadata::image::ClusterImage;
+use ketcd_protocol::error::ErrorCode;
+
+use super::create_topics::{LOGGED_ONE_BY_ONE, log_many};
+use super::dispatch::access::{Access, Operation};
+use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
+use super::dispatch::outcome::{check_once, timeout};
+use super::dispatch::quotas::MutationQuota;
+use super::dispatch::wire::{repeated, topic_name};
+
+/// In earlier versions, a client above its mutation quota is throttled but not refused (KIP-599).
+const FIRST_VERSION_WITH_QUOTAS: i16 = 5;
+
+impl AsyncApi for DeleteTopicsRequest {
+    const VERSIONS: Versions = 1..=6;
+
+    async fn handle(self, context: RequestContext, access: Access) -> Self::Response {
+        let named =
+            self.topic_names.into_iter().map(|name| DeleteTopicState::default().with_name(Some(name)));
+        let all: Vec<_> = self.topics.into_iter().chain(named).collect();
+        let repeated = repeated(all.iter().map(|topic| (topic.name.clone(), topic.topic_id)));
+        let are_many = all.len() > LOGGED_ONE_BY_ONE;
+        let timeout = timeout(self.timeout_ms);
+        let who = context.who();
+        let request = Deletions { timeout, who, are_many, ..Deletions::default() };
+        let mut mutations = MutationQuota::new(&context, FIRST_VERSION_WITH_QUOTAS);
+        let image = context.broker.image();
+        let check = |topic: &DeleteTopicState| {
+            let found = find(&image, &access, topic);
+            let existing = found.as_ref().ok().and_then(|id| image.topics.get(id));
+            let counted = mutations.count(existing.map_or(0, |topic| topic.partitions.len()));
+            check_once(&repeated, &(topic.name.clone(), topic.topic_id), "topic").and(counted).and(found)
+        };
+        let found: Vec<_> = all.iter().map(check).collect();
+        let deleted =
+            context.broker.admin.delete_topics(found.iter().flatten().copied().collect(), &request).await;
+        let results = all.into_iter().zip(found).map(|(asked, found)| result(&image, asked, found, &deleted));
+        let results: Vec<_> = results.collect();
+        let deleted = results.iter().filter(|topic| are_many && topic.error_code == 0);
+        log_many(&context, "deleted", deleted.filter_map(|topic| topic.name.as_ref()));
+        let response = DeleteTopicsResponse::default().with_responses(results);
+        response.with_throttle_time_ms(mutations.throttle_time_ms())
+    }
+}
+
+fn result(
+    image: &ClusterImage,
+    asked: DeleteTopicState,
+    found: Result<TopicId, ApiError>,
+    deleted: &BTreeMap<TopicId, Result<(), ApiError>>,
+) -> DeletableTopicResult {
+    let deleted = found.and_then(|id| {
+        match deleted.get(&id).cloned().unwrap_or_else(|| Err(ErrorCode::UnknownTopicOrPartition.into())) {
+            Err(error) if error.code == ErrorCode::UnknownTopicOrPartition && asked.name.is_none() => {
+                Err(ErrorCode::UnknownTopicId.into())
+            }
+            deleted => deleted.map(|()| id),
+        }
+    });
+    let result = DeletableTopicResult::default().with_name(asked.name).with_topic_id(asked.topic_id);
+    match deleted {
+        Ok(id) => {
+            let name = image.topics.get(&id).map(|topic| topic_name(&topic.name));
+            result.with_topic_id(id.uuid()).with_name(name)
+        }
+        Err(error) => result.with_error_code(error.code.code()).with_error_message(error.text()),
+    }
+}
+
+/// The topic to delete, if the client may delete it (`ControllerApis.deleteTopics`).
+fn find(image: &ClusterImage, access: &Access, asked: &DeleteTopicState) -> Result<TopicId, ApiError> {
+    let check = |name: &str| {
+        let deletes_all = access.may(|permissions| permissions.whole_cluster(Operation::Delete));
+        if deletes_all { Ok(()) } else { access.topic(Operation::Delete, name) }
+    };
+    match (&asked.name, TopicId::new(asked.topic_id)) {
+        (Some(_), Some(_)) => Err(ApiError::invalid("give the topic's name or its id, not both")),
+        (Some(name), None) => {
+            check(name)?;
+            image
+                .topic_names
+                .get(name.as_str())
+                .copied()
+                .ok_or_else(|| ErrorCode::UnknownTopicOrPartition.into())
+        }
+        (None, Some(id)) => {
+            match image.topics.get(&id) {
+                Some(topic) => check(topic.name.as_str()),
+                // This deletes logs whose topic is not in etcd.
+                None => access.cluster(Operation::Alter).map_err(|_| ErrorCode::UnknownTopicId),
+            }?;
+            Ok(id)
+        }
+        (None, None) => Err(ApiError::invalid("the topic has neither name nor id")),
+    }
+}

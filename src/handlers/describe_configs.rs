@@ -1,0 +1,239 @@
+//! DescribeConfigs (key 32), v1-4. The effective configuration of topics, brokers and groups, with source, synonyms, type and
+//! documentation, all from the one registry of keys.
+//!
+//! - Resources: 2 topic; 4 broker (its own id, or the empty name for the cluster-wide dynamic values); 32 group,
+//!   whether it exists or not; 99, only in ketcd: what `ketcd apply` remembers ([`stored`]).
+
+use std::sync::Arc;
+
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::describe_configs_response::{
+    DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
+};
+use kafka_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
+use ketcd_base::types::{BrokerId, TopicPartition};
+use ketcd_broker::admin::configs::entries;
+use ketcd_broker::admin::topics::not_found;
+use ketcd_broker::controller::rebalance_preview;
+use ketcd_broker::errors::ApiError;
+use ketcd_broker::reports::why;
+use ketcd_broker::tiering;
+use ketcd_client::reports::{DAMAGED, DRAIN_PREVIEW, REBALANCE_PREVIEW, TIERS, WHY};
+use ketcd_config::key::Kind;
+use ketcd_config::{ConfigRow, ConfigSource};
+use ketcd_metadata::image::ConfigEntity;
+use ketcd_metadata::keys::Applied;
+use ketcd_protocol::error::ErrorCode;
+use ketcd_resources::owners::stored;
+
+use super::dispatch::access::{Access, Operation};
+use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
+use super::dispatch::reports::{self, BROKER_REPORTS, BrokerReport};
+use super::dispatch::wire::{config_entity, keep_first, text};
+
+impl AsyncApi for DescribeConfigsRequest {
+    const VERSIONS: Versions = 1..=4;
+
+    async fn handle(mut self, context: RequestContext, access: Access) -> Self::Response {
+        keep_first(&mut self.resources, |one| (one.resource_type, one.resource_name.clone()));
+        let reports = own_reports(&context, &access, &self.resources).await;
+        let synonyms = self.include_synonyms;
+        let documentation = self.include_documentation;
+        let mut results = Vec::with_capacity(self.resources.len());
+        for resource in &self.resources {
+            let described = async {
+                if let Some(report) = report_for_broker(&context, &access, resource) {
+                    return Ok(vec![report]);
+                }
+                let rows = rows(&context, &access, resource, &reports)?;
+                let wanted = rows.into_iter().filter(|row| is_asked(resource, row.name));
+                let mut entries: Vec<_> = wanted.map(|row| entry(row, synonyms, documentation)).collect();
+                let reported = without_keys(&context, &access, resource).await?;
+                entries.extend(reported.into_iter().map(|(name, value)| read_only(name, value)));
+                Ok::<_, ApiError>(entries)
+            };
+            let result = DescribeConfigsResult::default()
+                .with_resource_type(resource.resource_type)
+                .with_resource_name(resource.resource_name.clone());
+            results.push(match described.await {
+                Ok(entries) => result.with_configs(entries),
+                Err(error) => result.with_error_code(error.code.code()).with_error_message(error.text()),
+            });
+        }
+        DescribeConfigsResponse::default().with_results(results)
+    }
+}
+
+/// The response to another broker's question, if `resource` is one: the name of its entry ends with an argument.
+fn report_for_broker(
+    context: &RequestContext,
+    access: &Access,
+    resource: &DescribeConfigsResource,
+) -> Option<DescribeConfigsResourceResult> {
+    let [name] = resource.configuration_keys.as_deref()? else { return None };
+    if !reports::has_argument(name) {
+        return None;
+    }
+
+    access.cluster(Operation::ClusterAction).ok()?;
+    let report = reports::with_argument(&context.broker, name)?;
+    Some(read_only(name.to_string(), report))
+}
+
+/// What this broker reports about itself, as far as the request asks for it.
+async fn own_reports(
+    context: &RequestContext,
+    access: &Access,
+    resources: &[DescribeConfigsResource],
+) -> Vec<ConfigRow> {
+    let is_wanted = |report: &&BrokerReport| {
+        let is_wanted = if report.is_only_by_name() { is_named } else { is_asked };
+        resources.iter().any(|resource| {
+            let entity = entity(access, resource);
+            entity.is_ok_and(|entity| entity == ConfigEntity::Broker(context.broker.id()))
+                && is_wanted(resource, report.name)
+        })
+    };
+    let wanted: Vec<&'static BrokerReport> = BROKER_REPORTS.iter().filter(is_wanted).collect();
+    if wanted.is_empty() {
+        return Vec::new();
+    }
+    let broker = Arc::clone(&context.broker);
+    let rows = move || wanted.into_iter().map(|report| report.row(&broker)).collect();
+    context.broker.cx.log_dirs.describe(rows).await
+}
+
+fn entity(access: &Access, resource: &DescribeConfigsResource) -> Result<ConfigEntity, ApiError> {
+    config_entity(access, Operation::DescribeConfigs, resource.resource_type, &resource.resource_name)
+}
+
+fn rows(
+    context: &RequestContext,
+    access: &Access,
+    resource: &DescribeConfigsResource,
+    reports: &[ConfigRow],
+) -> Result<Vec<ConfigRow>, ApiError> {
+    let broker = &context.broker;
+    let image = broker.image();
+    let dynamic = broker.cx.dynamic(&image);
+    let entity = entity(access, resource)?;
+    let entries = entries(&image, &entity);
+    match entity {
+        ConfigEntity::Topic(name) if image.topic(name.as_str()).is_none() => {
+            // Kafka sends an empty message here.
+            Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, ""))
+        }
+        ConfigEntity::Topic(_) => {
+            Ok(broker.cx.config.describe_topic(entries, &dynamic, |name| is_asked(resource, name)))
+        }
+        ConfigEntity::Group(_) => Ok(broker.cx.config.describe_group(entries, &dynamic)),
+        ConfigEntity::ClusterDefault => Ok(broker.cx.config.describe_cluster_default(entries)),
+        ConfigEntity::Broker(id) if id == broker.id() => {
+            let mut rows = broker.cx.config.describe_broker(id, &dynamic);
+            rows.extend(reports.iter().cloned());
+            Ok(rows)
+        }
+        ConfigEntity::Broker(id) => Err(ApiError::invalid(format!(
+            "broker {} returns only its own configuration: send the request to broker {id}",
+            broker.id()
+        ))),
+        ConfigEntity::Applied(_) => Ok(Vec::new()),
+        ConfigEntity::ClientMetrics(_)
+        | ConfigEntity::User(_)
+        | ConfigEntity::Token(_)
+        | ConfigEntity::Tier(_)
+        | ConfigEntity::RemoteStore
+        | ConfigEntity::RestoredOffsets(_)
+        | ConfigEntity::Quota(_) => Err(ApiError::invalid("client metrics have no configuration here")),
+    }
+}
+
+/// The entries whose names are not in the registry of keys: what was applied, the report about one partition, the tiers and the damaged
+/// replicas of a topic, and plans.
+async fn without_keys(
+    context: &RequestContext,
+    access: &Access,
+    resource: &DescribeConfigsResource,
+) -> Result<Vec<(String, String)>, ApiError> {
+    let mut keys = resource.configuration_keys.iter().flatten();
+    let asked = keys.find_map(|key| Some((key, WHY.argument_in(key)?.parse::<usize>().ok()?)));
+    let image = context.broker.image();
+    match (entity(access, resource)?, asked) {
+        (ConfigEntity::Applied(Applied::Everything), _) => Ok(stored::all_entries(&image)),
+        (entity @ ConfigEntity::Applied(_), _) => Ok(entries(&image, &entity).clone().into_iter().collect()),
+        (ConfigEntity::Topic(name), Some((key, index))) => {
+            // The audit trail names other clients.
+            access.cluster(Operation::DescribeConfigs)?;
+            let topic = image.topic(name.as_str()).ok_or_else(|| not_found(&name))?;
+            let state = topic.partitions.get(index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+            // The rest of the report is also useful while etcd is unavailable.
+            let trail = context.broker.cx.metadata.audit_trail().await.unwrap_or_default();
+            let mut report = why::report(&image, topic, index, state, &trail);
+            report.removals =
+                context.broker.reports.removals(&TopicPartition::new(name, report.partition)).await;
+            Ok(vec![(key.to_string(), WHY.encode(&report))])
+        }
+        (ConfigEntity::Topic(name), None) if is_named(resource, TIERS.name) => {
+            let held = context.broker.cx.partitions.topic(name.as_str());
+            let tiers = held.map(|topic| tiering::reports(&topic)).unwrap_or_default();
+            Ok(vec![(TIERS.name.to_owned(), TIERS.encode(&tiers))])
+        }
+        (ConfigEntity::Topic(name), None) if is_named(resource, DAMAGED.name) => {
+            let topic = image.topic(name.as_str()).ok_or_else(|| not_found(&name))?;
+            let damaged = context.broker.admin.damaged_replicas(topic).await;
+            Ok(vec![(DAMAGED.name.to_owned(), DAMAGED.encode(&damaged))])
+        }
+        (ConfigEntity::Broker(_), _) => Ok(planned_moves(context, resource).await.into_iter().collect()),
+        _ => Ok(Vec::new()),
+    }
+}
+
+/// The first preview of a rebalance or a drain that the request names.
+async fn planned_moves(
+    context: &RequestContext,
+    resource: &DescribeConfigsResource,
+) -> Option<(String, String)> {
+    let (key, drained) = resource.configuration_keys.iter().flatten().find_map(|key| {
+        let drained = DRAIN_PREVIEW.argument_in(key).and_then(|id| id.parse().ok()).map(BrokerId);
+        (drained.is_some() || key.as_str() == REBALANCE_PREVIEW.name).then_some((key, drained))
+    })?;
+    let preview = rebalance_preview::of(&context.broker.peers, drained).await?;
+    Some((key.to_string(), REBALANCE_PREVIEW.encode(&preview)))
+}
+
+fn read_only(name: String, value: String) -> DescribeConfigsResourceResult {
+    DescribeConfigsResourceResult::default()
+        .with_name(text(name))
+        .with_value(Some(text(value)))
+        .with_read_only(true)
+        .with_config_source(ConfigSource::Default.code())
+        .with_config_type(Kind::String.code())
+}
+
+/// Whether a key is requested. A null or empty list requests all of them.
+fn is_asked(resource: &DescribeConfigsResource, name: &str) -> bool {
+    resource.configuration_keys.as_ref().is_none_or(Vec::is_empty) || is_named(resource, name)
+}
+
+fn is_named(resource: &DescribeConfigsResource, name: &str) -> bool {
+    resource.configuration_keys.iter().flatten().any(|key| key.as_str() == name)
+}
+
+fn entry(row: ConfigRow, synonyms: bool, documentation: bool) -> DescribeConfigsResourceResult {
+    let names = if synonyms { row.synonyms.as_slice() } else { &[] };
+    let synonyms = names.iter().map(|synonym| {
+        DescribeConfigsSynonym::default()
+            .with_name(text(synonym.name))
+            .with_value(synonym.value.as_ref().map(text))
+            .with_source(synonym.source.code())
+    });
+    DescribeConfigsResourceResult::default()
+        .with_name(text(row.name))
+        .with_value(row.value.as_ref().map(text))
+        .with_read_only(row.read_only)
+        .with_config_source(row.source.code())
+        .with_is_sensitive(row.sensitive)
+        .with_synonyms(synonyms.collect())
+        .with_config_type(row.kind.code())
+        .with_documentation(documentation.then(|| text(row.documentation)))
+}

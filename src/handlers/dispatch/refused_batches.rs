@@ -1,0 +1,260 @@
+//! Remembers the refused batches of a connection's idempotent producers.
+//!
+//! A client sends several batches of a partition before it gets a response. The first may be refused, for example because the leader is not
+//! elected yet, and the second may reach the log a moment later. In Kafka, that can do harm in two ways:
+//!
+//! - A log without state of the producer takes the second batch for the producer's first. Every retry of the refused batch then fails, or is
+//!   appended after the second (KAFKA-14359). So the connection remembers the sequence at which the producer must start.
+//! - The log refuses the second batch with OUT_OF_ORDER_SEQUENCE_NUMBER. librdkafka then takes a new epoch for all its partitions, and repeats
+//!   their unacknowledged batches, which no log recognises any more (librdkafka issue 4953). So the second batch gets a retriable error too.
+
+use std::collections::HashMap;
+use std::collections::hash_map::RandomState;
+use std::hash::BuildHasher as _;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use ketcd_protocol::error::ErrorCode;
+use ketcd_protocol::records::batch::BatchHeader;
+use parking_lot::Mutex;
+use uuid::Uuid;
+
+/// Maximum number of batches that are remembered for one connection: usually, they belong to partitions of one producer.
+const BATCHES_MAX: usize = 4_096;
+/// An idempotent producer has at most five batches of a partition in flight.
+const LATER_BATCHES_MAX: u8 = 4;
+
+/// A batch of an idempotent producer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SequencedBatch {
+    producer: i64,
+    epoch: i16,
+    sequence: i32,
+}
+
+impl SequencedBatch {
+    /// `None` if the batch has no producer.
+    pub fn of(header: &BatchHeader) -> Option<Self> {
+        header.has_producer_id().then_some(Self {
+            producer: header.producer_id,
+            epoch: header.producer_epoch,
+            sequence: header.base_sequence,
+        })
+    }
+}
+
+/// A partition as the requests of one connection name it: by topic name or by topic id.
+#[derive(Debug, Clone, Copy, Hash)]
+pub struct Destination<'a> {
+    /// Topic name; empty if requests have ids.
+    pub name: &'a str,
+    /// Topic id; zero if requests have names.
+    pub id: Uuid,
+    /// Partition index.
+    pub index: i32,
+}
+
+/// Hash of a [`Destination`]. Clients choose names of any length, so only the hash is kept.
+type DestinationHash = u64;
+
+/// The refused batches of one producer in one partition.
+#[derive(Debug, Clone, Copy)]
+struct Refusals {
+    epoch: i16,
+    first_sequence: i32,
+    last_sequence: i32,
+    /// How many more batches may have been in flight behind one with a retriable error. A client that sends more, or repeats them, has given
+    /// that one up, and needs OUT_OF_ORDER_SEQUENCE_NUMBER to begin a new epoch.
+    later_batches: u8,
+    /// The sequence of the first of those that has arrived.
+    first_later_sequence: Option<i32>,
+}
+
+impl Refusals {
+    const fn of(batch: &SequencedBatch) -> Self {
+        Self {
+            epoch: batch.epoch,
+            first_sequence: batch.sequence,
+            last_sequence: batch.sequence,
+            later_batches: 0,
+            first_later_sequence: None,
+        }
+    }
+
+    fn add(&mut self, batch: &SequencedBatch, error: ErrorCode) {
+        if batch.epoch < self.epoch {
+            return;
+        }
+        if batch.epoch > self.epoch {
+            *self = Self::of(batch);
+        }
+
+        self.first_sequence = self.first_sequence.min(batch.sequence);
+        self.last_sequence = self.last_sequence.max(batch.sequence);
+        if error.retriable() {
+            self.later_batches = LATER_BATCHES_MAX;
+            self.first_later_sequence = None;
+        }
+    }
+
+    fn count_later_batch(&mut self, batch: &SequencedBatch) -> bool {
+        let is_repeated = self.first_later_sequence == Some(batch.sequence);
+        if !self.begin_before(batch) || self.later_batches == 0 || is_repeated {
+            return false;
+        }
+
+        self.later_batches -= 1;
+        self.first_later_sequence.get_or_insert(batch.sequence);
+        true
+    }
+
+    const fn begin_before(self, batch: &SequencedBatch) -> bool {
+        self.epoch == batch.epoch && self.first_sequence < batch.sequence
+    }
+
+    fn end_after(self, batch: &SequencedBatch) -> bool {
+        (self.epoch, self.last_sequence) > (batch.epoch, batch.sequence)
+    }
+}
+
+/// For each producer and partition, the batches that were refused, until the last of them is accepted.
+#[derive(Debug, Default)]
+pub struct RefusedBatches {
+    batches: Mutex<HashMap<(DestinationHash, i64), Refusals>>,
+    /// Number of batches. While it is 0, nothing is hashed or locked.
+    count: AtomicUsize,
+    hasher: RandomState,
+}
+
+impl RefusedBatches {
+    /// Returns the sequence of an earlier batch that must be appended first.
+    pub fn comes_before(&self, to: Destination<'_>, batch: &SequencedBatch) -> Option<i32> {
+        if self.is_empty() {
+            return None;
+        }
+        let refusals = *self.batches.lock().get(&self.key(to, batch))?;
+        refusals.begin_before(batch).then_some(refusals.first_sequence)
+    }
+
+    /// Counts a batch that is out of order. Returns whether it may have been in flight behind one that the client will send again.
+    pub fn count_later_batch(&self, to: Destination<'_>, batch: &SequencedBatch) -> bool {
+        let mut batches = self.batches.lock();
+        batches.get_mut(&self.key(to, batch)).is_some_and(|refusals| refusals.count_later_batch(batch))
+    }
+
+    pub fn note_accepted(&self, to: Destination<'_>, batch: &SequencedBatch) {
+        if self.is_empty() {
+            return;
+        }
+
+        // A batch waits for its replicas, so a later one may have been refused meanwhile.
+        let key = self.key(to, batch);
+        let mut batches = self.batches.lock();
+        if batches.get(&key).is_some_and(|refusals| !refusals.end_after(batch)) {
+            batches.remove(&key);
+            self.count.store(batches.len(), Ordering::Release);
+        }
+    }
+
+    pub fn note_refused(&self, to: Destination<'_>, batch: &SequencedBatch, error: ErrorCode) {
+        let key = self.key(to, batch);
+        let mut batches = self.batches.lock();
+        if batches.len() >= BATCHES_MAX && !batches.contains_key(&key) {
+            return;
+        }
+
+        batches.entry(key).or_insert_with(|| Refusals::of(batch)).add(batch, error);
+        self.count.store(batches.len(), Ordering::Release);
+    }
+
+    fn is_empty(&self) -> bool {
+        self.count.load(Ordering::Acquire) == 0
+    }
+
+    fn key(&self, to: Destination<'_>, batch: &SequencedBatch) -> (DestinationHash, i64) {
+        (self.hasher.hash_one(to), batch.producer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TO: Destination<'static> = Destination { name: "t", id: Uuid::nil(), index: 1 };
+    const RETRIABLE: ErrorCode = ErrorCode::NotEnoughReplicas;
+
+    fn batch(epoch: i16, sequence: i32) -> SequencedBatch {
+        SequencedBatch { producer: 7, epoch, sequence }
+    }
+
+    #[test]
+    fn first_rejected_batch_must_precede_later_ones() {
+        let refused = RefusedBatches::default();
+        assert_eq!(refused.comes_before(TO, &batch(0, 3)), None);
+        refused.note_refused(TO, &batch(0, 3), RETRIABLE);
+        refused.note_refused(TO, &batch(0, 9), RETRIABLE);
+        assert_eq!(refused.comes_before(TO, &batch(0, 9)), Some(3));
+        assert_eq!(refused.comes_before(TO, &batch(0, 3)), None, "the same batch");
+        refused.note_refused(TO, &batch(0, 0), RETRIABLE);
+        assert_eq!(refused.comes_before(TO, &batch(0, 3)), Some(0));
+        assert_eq!(refused.comes_before(Destination { index: 2, ..TO }, &batch(0, 3)), None);
+        assert_eq!(refused.comes_before(TO, &SequencedBatch { producer: 8, ..batch(0, 3) }), None);
+    }
+
+    #[test]
+    fn accepted_batch_is_no_longer_remembered() {
+        let refused = RefusedBatches::default();
+        refused.note_refused(TO, &batch(0, 3), RETRIABLE);
+        refused.note_accepted(TO, &batch(0, 3));
+        assert_eq!(refused.comes_before(TO, &batch(0, 9)), None);
+    }
+
+    #[test]
+    fn refusal_outlasts_the_acknowledgement_of_an_earlier_batch() {
+        let refused = RefusedBatches::default();
+        refused.note_refused(TO, &batch(0, 3), RETRIABLE);
+        refused.note_refused(TO, &batch(0, 4), RETRIABLE);
+        refused.note_accepted(TO, &batch(0, 3));
+        assert!(refused.count_later_batch(TO, &batch(0, 5)));
+    }
+
+    #[test]
+    fn batch_that_comes_again_without_the_refused_one_is_out_of_order() {
+        let refused = RefusedBatches::default();
+        for _ in 0..2 {
+            refused.note_refused(TO, &batch(0, 3), RETRIABLE);
+            assert!(refused.count_later_batch(TO, &batch(0, 4)));
+            assert!(refused.count_later_batch(TO, &batch(0, 5)));
+        }
+        assert!(!refused.count_later_batch(TO, &batch(0, 4)));
+    }
+
+    #[test]
+    fn batch_behind_a_final_error_stays_out_of_order() {
+        let refused = RefusedBatches::default();
+        refused.note_refused(TO, &batch(0, 3), ErrorCode::MessageTooLarge);
+        assert!(!refused.count_later_batch(TO, &batch(0, 4)));
+    }
+
+    #[test]
+    fn new_producer_epoch_replaces_remembered_batch() {
+        let refused = RefusedBatches::default();
+        refused.note_refused(TO, &batch(0, 3), RETRIABLE);
+        assert_eq!(refused.comes_before(TO, &batch(1, 9)), None);
+        refused.note_refused(TO, &batch(1, 5), RETRIABLE);
+        refused.note_refused(TO, &batch(0, 1), RETRIABLE);
+        assert_eq!(
+            refused.comes_before(TO, &batch(1, 9)),
+            Some(5),
+            "a late batch of the old epoch changes nothing"
+        );
+    }
+
+    #[test]
+    fn number_of_remembered_batches_is_limited() {
+        let refused = RefusedBatches::default();
+        for producer in 0..2 * BATCHES_MAX as i64 {
+            refused.note_refused(TO, &SequencedBatch { producer, ..batch(0, 0) }, RETRIABLE);
+        }
+        assert_eq!(refused.batches.lock().len(), BATCHES_MAX);
+    }
+}

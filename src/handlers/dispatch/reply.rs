@@ -1,0 +1,144 @@
+//! Interface between the server and the handlers: the server passes a frame, and gets a [`Reply`].
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ketcd_base::sys::FilesOfSlices;
+use ketcd_base::types::MaybeFuture;
+use ketcd_broker::fetch::{FetchPace, FetchRotation};
+use ketcd_broker::share::sessions::ShareConnection;
+use ketcd_security::sasl::login::Login;
+use smallvec::SmallVec;
+
+use super::refused_batches::RefusedBatches;
+
+/// One client connection, with what handlers may use.
+#[derive(Debug)]
+pub struct Connection {
+    /// Name of the listener that accepted it.
+    pub listener: Arc<str>,
+    /// The client's address.
+    pub peer: SocketAddr,
+    /// Refused batches of its idempotent producers.
+    pub refused_batches: RefusedBatches,
+    /// Its share sessions end with it.
+    pub share_sessions: ShareConnection,
+    pub fetch_pace: FetchPace,
+    pub fetch_rotation: FetchRotation,
+    /// Its ApiVersions request has named that library, or one of its bindings.
+    pub is_librdkafka: AtomicBool,
+    /// Who the client is.
+    pub login: Login,
+}
+
+/// A whole response frame: 4 bytes of length, header and body, in pieces that one vectored write sends. It has no pieces if the protocol
+/// forbids a response.
+///
+/// A Fetch response references mapped segments; dropping the response releases them.
+#[derive(Debug, Clone, Default)]
+pub struct Response {
+    /// The pieces, in order. Together they are exactly one frame.
+    pub chunks: SmallVec<[Bytes; 2]>,
+    /// The files of those pieces that may be sent with `sendfile`.
+    pub files: FilesOfSlices,
+    /// The bytes of fetched records that were read from the bucket.
+    pub remote_bytes: usize,
+    /// Why the connection is closed after this response.
+    pub then_close: Option<CloseReason>,
+    /// How long the connection is not read after this response, because the client has used up a quota.
+    pub pause: Duration,
+}
+
+impl Response {
+    /// How many bytes go to the socket.
+    pub fn size_bytes(&self) -> usize {
+        self.chunks.iter().map(Bytes::len).sum()
+    }
+}
+
+impl From<Bytes> for Response {
+    fn from(frame: Bytes) -> Self {
+        Self { chunks: SmallVec::from_iter([frame]), ..Self::default() }
+    }
+}
+
+/// Which requests of a connection may run at the same time. Kafka starts a request after the response to the previous one, and clients rely
+/// on that order: what they create, delete or change exists for their next request. Only appends and fetches need not wait, which makes a
+/// single producer fast.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Concurrency {
+    /// Starts after the responses to all earlier requests. Later requests wait for its response.
+    Exclusive,
+    /// Runs concurrently with earlier appends and reads.
+    Append,
+    /// Runs concurrently with earlier reads, but waits for earlier appends, which it must see.
+    Read,
+}
+
+/// Response to a request: immediately, or later (acks=all, a long-polling fetch, an admin change). Responses are sent in the order of the
+/// requests. On an error the connection cannot continue: the server logs the reason, and closes it after the pending responses.
+pub type Reply = MaybeFuture<Result<Response, CloseReason>>;
+
+/// Why ketcd closes a connection.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum CloseReason {
+    /// The frame is not a valid request.
+    #[error("malformed request: {0}")]
+    Malformed(String),
+    /// An API or version that is not supported. Kafka closes the connection too.
+    #[error("api key {key} version {version} is not served")]
+    Unsupported {
+        /// The API key of the request.
+        key: i16,
+        version: i16,
+    },
+    /// The codec cannot encode the response: a bug in ketcd, and the client must not wait for it.
+    #[error("the response of {api} cannot be encoded")]
+    Unencodable {
+        /// Kafka's name of the API.
+        api: &'static str,
+    },
+    /// The client sent a request before it was authenticated.
+    #[error("{api} needs an authenticated client")]
+    NotAuthenticated {
+        /// Kafka's name of the API.
+        api: &'static str,
+    },
+    /// The client chose a SASL mechanism that is not enabled. Kafka closes the connection too.
+    #[error("a client wants a SASL mechanism that is not enabled: {mechanism}")]
+    MechanismNotEnabled {
+        /// The start of its name.
+        mechanism: String,
+    },
+    #[error("{mechanism}: {reason}")]
+    AuthenticationFailed {
+        /// The SASL mechanism.
+        mechanism: &'static str,
+        /// Why.
+        reason: String,
+    },
+    /// Produce with acks=0 failed: closing the connection is the only way to report it (as in Kafka).
+    #[error("produce with acks=0 failed: {0}")]
+    SilentProduceFailed(String),
+    /// Clients prefer an open connection, so they would ask this broker again.
+    #[error("this broker has a broken link, and another one may know better")]
+    BrokenLink,
+}
+
+/// Handles the requests that the server receives. Each call gets one frame, without its length prefix. Calls of a connection are made in
+/// the order of arrival, one at a time, on a data runtime: they must not block.
+pub trait Service: Send + Sync + 'static {
+    /// Returns which requests this one may run with. The server then waits for the others before it uses [`Service::call`].
+    fn concurrency(&self, frame: &[u8]) -> Concurrency;
+
+    /// Whether a new connection from `address` is within its quota.
+    fn admits_connection(&self, _address: IpAddr) -> bool {
+        true
+    }
+
+    /// Handles one request.
+    fn call(&self, connection: &Arc<Connection>, frame: Bytes) -> Reply;
+}

@@ -1,0 +1,463 @@
+//! One cleaning of one log: builds the map of the keys in the dirty part, then rewrites every segment up to there, group by group (Kafka's
+//! `Cleaner`).
+
+use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ketcd_base::types::TopicPartition;
+use ketcd_config::{CleanerConfig, TopicConfig};
+use ketcd_protocol::records;
+use ketcd_protocol::records::batch::BatchHeader;
+
+use super::choose::CleaningPlan;
+use super::filter::{self, BatchRetention, Filter, LastRecord};
+use super::offset_map::OffsetMap;
+use super::source::{IoThrottle, Source};
+use super::target::Target;
+use super::threads::Control;
+use super::transactions::CleanedTransactions;
+use super::{Stopped, space};
+use crate::AbortedTransaction;
+use crate::error::{ReadError, Unusable};
+use crate::format::file_names::SegmentFile;
+use crate::format::offset;
+use crate::log_dir::offset_checkpoints::Checkpoint;
+use crate::partition_log::Log;
+use crate::partition_log::recovery::swap;
+use crate::partition_log::writer_queue::WriterState;
+use crate::segment::Segment;
+use crate::segment::list::Notes;
+
+/// The result of a cleaning.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Cleaned {
+    /// The log.
+    pub partition: TopicPartition,
+    /// The log is clean below this offset.
+    pub end_offset: i64,
+    /// Keys in the dirty part.
+    pub keys: usize,
+    /// Bytes that were read.
+    pub bytes_read: u64,
+    /// Bytes that were written.
+    pub bytes_written: u64,
+    /// How long it took.
+    pub elapsed: Duration,
+}
+
+/// Cleans `log` as `plan` describes. Waits for the disk, and for the log's writer.
+pub fn clean(
+    log: &Arc<Log>,
+    plan: &CleaningPlan,
+    config: &CleanerConfig,
+    control: &Control,
+) -> Result<Cleaned, Stopped> {
+    let started = log.log_dir().clock.elapsed();
+    let pace = IoThrottle::new(log, control);
+    let run = Run { log, config, control, topic: log.config(), pace: &pace };
+    let (end_offset, keys) = match run.clean(plan) {
+        Err(bad @ Stopped::Bad { .. }) => {
+            // If the log is being truncated or deleted, missing bytes are no damage: wait for the end of that.
+            control.with_log(log, |_, _| ())?;
+            return Err(pace.check().err().unwrap_or(bad));
+        }
+        done => done?,
+    };
+    Ok(Cleaned {
+        partition: log.partition().clone(),
+        end_offset,
+        keys,
+        bytes_read: pace.read.get(),
+        bytes_written: pace.written.get(),
+        elapsed: log.log_dir().clock.elapsed().saturating_sub(started),
+    })
+}
+
+struct Run<'a> {
+    log: &'a Arc<Log>,
+    config: &'a CleanerConfig,
+    control: &'a Control,
+    topic: Arc<TopicConfig>,
+    pace: &'a IoThrottle<'a>,
+}
+
+/// When the files of replaced segments are removed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum DeleteWhen {
+    /// After `file.delete.delay.ms`.
+    Later,
+    /// After the swap, because the disk is short of space.
+    Now,
+}
+
+/// What was done with one map of keys.
+struct Pass {
+    /// The map has the keys below this offset.
+    end_offset: i64,
+    keys: usize,
+    /// The log is clean below `end_offset`.
+    is_complete: bool,
+}
+
+impl Run<'_> {
+    fn clean(&self, plan: &CleaningPlan) -> Result<(i64, usize), Stopped> {
+        // The log may have been closed as idle since it was chosen.
+        self.log.touch();
+        self.control.with_log(self.log, |log, state| drop(log.writer(state)))?;
+        let first_dirty = self.first_dirty(plan)?;
+        let upper = self.upper(plan)?;
+        if upper <= first_dirty || self.sealed_before(upper)?.is_empty() {
+            // On a full disk the log would be due again immediately.
+            return if plan.is_disk_full { Err(self.disk_full()) } else { Ok((first_dirty, 0)) };
+        }
+        let mut pass = self.pass(first_dirty..upper, first_dirty)?;
+        if pass.is_complete {
+            self.store_checkpoint(pass.end_offset, false)?;
+            return Ok((pass.end_offset, pass.keys));
+        }
+        // The keys that did not fit into the map may free the space that the next cleaning needs.
+        while pass.end_offset < upper {
+            pass = self.pass(first_dirty..upper, pass.end_offset)?;
+        }
+        Err(self.disk_full())
+    }
+
+    /// A damaged checkpoint that is too high would let tombstones expire, and aborted transactions be forgotten, before their records.
+    fn first_dirty(&self, plan: &CleaningPlan) -> Result<i64, Stopped> {
+        let rows = self.log.read_rows().map_err(|error| self.log.log_dir().write_error("cleaning", error))?;
+        let noted = rows.notes.cleaned.unwrap_or(i64::MAX).max(self.log.log_start_offset().get());
+        Ok(plan.first_dirty.min(noted))
+    }
+
+    fn disk_full(&self) -> Stopped {
+        Unusable::DiskFull { directory: self.log.log_dir().path() }.into()
+    }
+
+    /// The end of the part to clean.
+    fn upper(&self, plan: &CleaningPlan) -> Result<i64, Stopped> {
+        // It is unknown whether the records of an open transaction count.
+        let upper = plan.first_uncleanable.min(self.log.last_stable_offset().get());
+        let split = self.sealed_before(upper)?.pop().filter(|last| last.end_offset() > upper);
+        match split {
+            Some(split) if !plan.is_disk_full => Ok(split.base_offset()),
+            _ => Ok(upper),
+        }
+    }
+
+    /// Whether the segment that `upper` splits has an abort marker in the part that is not cleaned.
+    fn aborts_after(&self, upper: i64) -> Result<bool, Stopped> {
+        let rest = upper..self.sealed_before(upper)?.last().map_or(upper, |last| last.end_offset());
+        Ok(!rest.is_empty()
+            && self.aborted(rest.start, rest.end)?.iter().any(|one| rest.contains(&one.last_offset)))
+    }
+
+    /// The sealed segments that begin before `offset`.
+    fn sealed_before(&self, offset: i64) -> Result<Vec<Arc<Segment>>, Stopped> {
+        let all = self.log.segments().ok_or(Stopped::Aborted)?;
+        let sealed = all.split_last().map_or(&[][..], |(_, sealed)| sealed);
+        Ok(sealed.iter().take_while(|segment| segment.base_offset() < offset).cloned().collect())
+    }
+
+    /// Fills one map with the keys from the offset `from` of the `dirty` part on, and removes the records that they replace.
+    fn pass(&self, dirty: Range<i64>, from: i64) -> Result<Pass, Stopped> {
+        let aborted = self.aborted(dirty.start, dirty.end)?;
+        let mut sources = self.sealed_before(dirty.end)?;
+        let map = self.map(&sources, from, dirty.end, &aborted)?;
+        let end_offset = map.latest_offset() + 1;
+        sources.retain(|segment| segment.base_offset() < end_offset);
+        // Without a record in the map, the log was truncated meanwhile.
+        if end_offset <= from {
+            return Err(Stopped::Aborted);
+        }
+        let newest = sources.last().cloned().ok_or(Stopped::Aborted)?;
+        if self.log.recovery_point().get() < end_offset {
+            // ORDER: the newest records are on the disk before the older ones that they replace are removed.
+            self.log.flush().wait_blocking()?;
+        }
+        // From here on the log may have gaps, even if this cleaning fails or cleanup.policy changes.
+        self.store_checkpoint(dirty.start, true)?;
+
+        let producers = self.producers(dirty.end)?;
+        let mut filter = Filter {
+            map: &map,
+            now: self.log.log_dir().clock.earliest_ms(),
+            delete_horizon: self
+                .log
+                .log_dir()
+                .clock
+                .latest_ms()
+                .saturating_add(self.topic.delete_retention_ms),
+            producers: &producers,
+            upper: dirty.end,
+            transactions: CleanedTransactions::new(&aborted),
+            has_left_records: from > dirty.start || self.aborts_after(dirty.end)?,
+            kept_from: i64::MAX,
+            removed_end: None,
+        };
+        let replaced = if self.log.log_dir().is_full() { DeleteWhen::Now } else { DeleteWhen::Later };
+        // The loop owns the segments: the disk gets the space of a replaced one back only when its map is dropped.
+        for group in self.groups(sources) {
+            filter.kept_from = self.log.lock_expiry().kept_from(self.log.log_dir().clock.elapsed());
+            let bytes = group.iter().map(|segment| u64::from(segment.size_bytes())).sum();
+            if !filter.has_left_records && self.log.log_dir().check_space(bytes).is_ok() {
+                self.clean_group(&group, &newest, &mut filter, replaced)?;
+                continue;
+            }
+            for segment in group {
+                self.clean_if_it_fits(segment, &newest, &mut filter)?;
+            }
+        }
+        Ok(Pass { end_offset, keys: map.len(), is_complete: !filter.has_left_records })
+    }
+
+    /// Cleans one segment on a disk that is short of space. It is read twice: first to learn how much of it is kept.
+    fn clean_if_it_fits(
+        &self,
+        segment: Arc<Segment>,
+        newest: &Arc<Segment>,
+        filter: &mut Filter<'_>,
+    ) -> Result<(), Stopped> {
+        let mut from_its_start = filter.clone();
+        let Some(kept_bytes) = self.kept_bytes(&segment, filter)? else { return Ok(()) };
+        if space::has_room(&self.log.log_dir(), kept_bytes)? {
+            return self.clean_group(&[segment], newest, &mut from_its_start, DeleteWhen::Now);
+        }
+        filter.has_left_records = true;
+        Ok(())
+    }
+
+    /// The size of a segment after its cleaning; `None` if everything is kept.
+    fn kept_bytes(&self, segment: &Arc<Segment>, filter: &mut Filter<'_>) -> Result<Option<u64>, Stopped> {
+        let mut size = 0;
+        let is_same = self.each_kept(segment, filter, |_, bytes| {
+            size += bytes.len() as u64;
+            Ok(())
+        })?;
+        Ok((!is_same).then_some(size))
+    }
+
+    /// The aborted transactions with records in the dirty part, in the order of their first offsets.
+    fn aborted(&self, first_dirty: i64, upper: i64) -> Result<Vec<AbortedTransaction>, Stopped> {
+        let found = self.log.aborted_transactions(offset(first_dirty), offset(upper)).wait_blocking();
+        let mut aborted = found.map_err(|error| match error {
+            ReadError::Unusable(error) => error.into(),
+            ReadError::Damaged { segment, position, reason } => {
+                Stopped::bad(segment.get(), position, &reason)
+            }
+            // The log was truncated or deleted meanwhile.
+            ReadError::OffsetOutOfRange { .. } => Stopped::Aborted,
+        })?;
+        aborted.sort_by_key(|transaction| transaction.first_offset);
+        Ok(aborted)
+    }
+
+    /// Maps each key from `first_dirty` on to its newest offset, for as many records as fit into memory (`buildOffsetMap`).
+    fn map(
+        &self,
+        sources: &[Arc<Segment>],
+        first_dirty: i64,
+        upper: i64,
+        aborted: &[AbortedTransaction],
+    ) -> Result<OffsetMap, Stopped> {
+        // No batch of the dirty part has more records than offsets.
+        let records = u64::try_from(upper - first_dirty).unwrap_or_default();
+        let mut map = OffsetMap::new(records, self.config.map_bytes(), self.config.load_factor);
+        // The scan would not find the marker of a transaction that has ended in an earlier segment.
+        let aborted: Vec<_> = aborted.iter().filter(|one| one.last_offset >= first_dirty).copied().collect();
+        let mut transactions = CleanedTransactions::new(&aborted);
+        let mut has_ended = false;
+        for segment in sources.iter().filter(|segment| segment.end_offset() > first_dirty) {
+            self.pace.needs(segment);
+            let source = Source::open(self.log, segment)?;
+            source.batches(self.pace, |position, header, bytes| {
+                if header.last_offset() >= upper {
+                    map.advance_to(header.base_offset.min(upper) - 1);
+                    has_ended = true;
+                    return Ok(false);
+                }
+                let bad = |reason: String| source.bad(position, reason);
+                let plain = records::plain(header, bytes).map_err(bad)?;
+                if header.is_control() {
+                    transactions.marker(header, filter::marker(header, &plain).map_err(bad)?);
+                } else if !transactions.batch(header) && header.last_offset() >= first_dirty {
+                    for record in records::walk(&plain, header.record_count) {
+                        let record = record.map_err(|error| bad(error.to_string()))?;
+                        let offset = header.base_offset + i64::from(record.offset_delta);
+                        if offset >= first_dirty
+                            && let Some(key) = record.key
+                            && !map.put(key, offset)
+                        {
+                            // One batch can have more keys than the map holds: the next cleaning begins within it.
+                            map.advance_to(offset - 1);
+                            has_ended = true;
+                            return Ok(false);
+                        }
+                    }
+                }
+                if header.last_offset() >= first_dirty {
+                    map.advance_to(header.last_offset());
+                }
+                Ok(true)
+            })?;
+            if has_ended {
+                break;
+            }
+            map.advance_to(segment.end_offset().min(upper) - 1);
+        }
+        Ok(map)
+    }
+
+    /// Groups of adjacent segments that together fit into one segment (`groupSegmentsBySize`).
+    fn groups(&self, all: Vec<Arc<Segment>>) -> Vec<Vec<Arc<Segment>>> {
+        let index_bytes = |segment: &Segment, kind: SegmentFile| {
+            let path = kind.path(&self.log.directory(), segment.base_offset());
+            self.log.log_dir().volume.file_size(&path).ok().flatten().unwrap_or_default()
+        };
+        let most = u64::from(self.topic.segment_bytes);
+        let index_most = u64::from(self.topic.segment_index_bytes);
+        let mut groups = Vec::new();
+        let mut sources = all.as_slice();
+        while let Some(first) = sources.first() {
+            let mut size = 0;
+            let mut index = 0;
+            let mut times = 0;
+            let mut count = 0;
+            for segment in sources {
+                size += u64::from(segment.size_bytes());
+                index += index_bytes(segment, SegmentFile::Index);
+                times += index_bytes(segment, SegmentFile::TimeIndex);
+                let is_far = segment.end_offset() - 1 - first.base_offset() > i64::from(i32::MAX);
+                if count > 0 && (size > most || index > index_most || times > index_most || is_far) {
+                    break;
+                }
+                count += 1;
+            }
+            let Some((group, rest)) = sources.split_at_checked(count) else { break };
+            groups.push(group.to_vec());
+            sources = rest;
+        }
+        groups
+    }
+
+    /// Writes the kept records of a group into one segment, which replaces the group. `newest`: the last segment with records in the map.
+    fn clean_group(
+        &self,
+        group: &[Arc<Segment>],
+        newest: &Arc<Segment>,
+        filter: &mut Filter<'_>,
+        replaced: DeleteWhen,
+    ) -> Result<(), Stopped> {
+        let Some(first) = group.first() else { return Ok(()) };
+        self.pace.needs(first);
+        self.pace.check()?;
+        let base = first.base_offset();
+        let buffer = self.config.write_buffer_bytes();
+        let target = self.with_log(move |log, _| Target::create(log, base, buffer))??;
+        match self.fill(group, filter, target) {
+            // Nothing was removed: keep the segment.
+            Ok(None) => self.with_log(move |log, _| swap::discard(log, base)),
+            Ok(Some(mut finished)) => {
+                let sources = group.to_vec();
+                let newest = Arc::clone(newest);
+                // Such a pass cleans each segment alone and keeps every marker.
+                finished.keeps_txn_index = filter.has_left_records;
+                finished.removed_end = filter.removed_end.take();
+                let keys_end = offset(filter.map.latest_offset() + 1);
+                self.with_log(move |log, state| {
+                    if !log.has_segment(&newest) {
+                        // The log was truncated: the older records are the newest ones again.
+                        swap::discard(log, base);
+                        return Err(Stopped::Aborted);
+                    }
+                    swap::swap(log, state, &sources, &finished, keys_end)?;
+                    if replaced == DeleteWhen::Now {
+                        swap::remove_replaced(log, &sources);
+                    }
+                    Ok(())
+                })?
+            }
+            Err(stopped) => {
+                // If the log is gone, so are its files.
+                let _ = self.with_log(move |log, _| swap::discard(log, base));
+                Err(stopped)
+            }
+        }
+    }
+
+    /// Returns `None` if the group is a single segment of which everything is kept.
+    fn fill(
+        &self,
+        group: &[Arc<Segment>],
+        filter: &mut Filter<'_>,
+        mut target: Target,
+    ) -> Result<Option<swap::CleanedSegment>, Stopped> {
+        let mut is_same = group.len() == 1;
+        for segment in group {
+            let add = |header: &BatchHeader, bytes: &[u8]| target.add(self.log, self.pace, header, bytes);
+            is_same &= self.each_kept(segment, filter, add)?;
+        }
+        if is_same { Ok(None) } else { target.finish(self.log, self.pace).map(Some) }
+    }
+
+    /// Calls `each` with what is kept of every batch of a segment. Returns whether everything is kept.
+    fn each_kept(
+        &self,
+        segment: &Arc<Segment>,
+        filter: &mut Filter<'_>,
+        mut each: impl FnMut(&BatchHeader, &[u8]) -> Result<(), Stopped>,
+    ) -> Result<bool, Stopped> {
+        let mut is_same = true;
+        self.pace.needs(segment);
+        let source = Source::open(self.log, segment)?;
+        source.batches(self.pace, |position, header, bytes| {
+            match filter.keep(header, bytes).map_err(|reason| source.bad(position, reason))? {
+                BatchRetention::Nothing => is_same = false,
+                BatchRetention::Whole => each(header, bytes)?,
+                BatchRetention::Part(header, bytes) => {
+                    is_same = false;
+                    each(&header, &bytes)?;
+                }
+            }
+            Ok(true)
+        })?;
+        Ok(is_same)
+    }
+
+    /// The active producers whose last batch may be in the part to clean.
+    fn producers(&self, upper: i64) -> Result<HashMap<i64, LastRecord>, Stopped> {
+        let producers = self.with_log(move |log, state| {
+            let writer = log.writer(state)?;
+            let last = writer.producers.iter().map(|(id, state)| {
+                let last_offset = state.batches().last().map(|batch| batch.last_offset);
+                (id, LastRecord { last_offset, epoch: state.epoch })
+            });
+            Ok::<_, Unusable>(last.filter(|(_, last)| last.last_offset.is_none_or(|at| at < upper)).collect())
+        })??;
+        Ok(producers)
+    }
+
+    /// Stores on disk that everything below `end` is clean. With `if_absent`, keeps an existing checkpoint.
+    fn store_checkpoint(&self, end: i64, if_absent: bool) -> Result<(), Stopped> {
+        self.with_log(move |log, state| {
+            // Fails if the log was deleted: another log may have its name now.
+            log.writer(state)?;
+            let is_there = log.cleaned_offset().is_some();
+            if if_absent && is_there {
+                // A full disk may have no room for the file.
+                return Ok(());
+            }
+            log.append_notes(Notes { cleaned: Some(end), ..Notes::default() });
+            log.store_offset(Checkpoint::Cleaner, offset(end))
+        })??;
+        Ok(())
+    }
+
+    fn with_log<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Arc<Log>, &mut WriterState) -> T + Send + 'static,
+    ) -> Result<T, Stopped> {
+        self.control.with_log(self.log, work)
+    }
+}

@@ -1,0 +1,76 @@
+//! The owner of log directories: a broker, a cluster, a pod. Stored in their `meta.properties`.
+
+use std::path::{Path, PathBuf};
+
+use ketcd_base::sys::files::small_file;
+use ketcd_base::types::BrokerId;
+
+use super::LogDirs;
+use crate::error::OpenError;
+use crate::format::checkpoint::MetaProperties;
+use crate::format::file_names::META_PROPERTIES;
+use crate::log_dir::identity;
+
+impl LogDirs {
+    /// The broker id in the first `meta.properties` that exists: this keeps an automatic `node.id` across restarts. [`LogDirs::open`]
+    /// reports unreadable directories.
+    pub fn node_id_on_disk(dirs: &[PathBuf]) -> Result<Option<BrokerId>, OpenError> {
+        for directory in dirs {
+            if let Some(meta) = meta_in(directory)? {
+                return Ok(Some(BrokerId(meta.node_id)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns an error if a directory belongs to a pod of another name. Call it before [`LogDirs::open`], which changes files.
+    pub fn check_pod(dirs: &[PathBuf], pod: &str) -> Result<(), OpenError> {
+        for directory in dirs {
+            let owner = meta_in(directory)?.and_then(|meta| meta.pod);
+            if let Some(found) = owner.filter(|owner| owner != pod) {
+                let directory = directory.clone();
+                let expected = pod.to_owned();
+                return Err(OpenError::Mismatch { directory, key: "pod", found, expected });
+            }
+        }
+        Ok(())
+    }
+
+    /// Stores the name of the pod that the directories belong to.
+    pub fn set_pod(&self, pod: &str) -> Result<(), OpenError> {
+        for log_dir in &self.shared.log_dirs {
+            let failed = |source| OpenError::Io { path: log_dir.path().join(META_PROPERTIES), source };
+            let Some(meta) = meta_in(&log_dir.path())? else { continue };
+            if meta.pod.as_deref() != Some(pod) {
+                let meta = MetaProperties { pod: Some(pod.to_owned()), ..meta };
+                log_dir.volume.write_atomically(META_PROPERTIES, meta.encode().as_bytes()).map_err(failed)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Stores the id of the cluster that the directories belong to.
+    ///
+    /// Errors: [`OpenError::Mismatch`] if a directory belongs to another cluster.
+    pub fn set_cluster_id(&self, cluster_id: &str) -> Result<(), OpenError> {
+        for log_dir in &self.shared.log_dirs {
+            let identity = identity::identify(&log_dir.volume, self.shared.node_id, Some(cluster_id))?;
+            let failed = |source| OpenError::Io { path: log_dir.path().join(META_PROPERTIES), source };
+            identity.store(&log_dir.volume).map_err(failed)?;
+        }
+        Ok(())
+    }
+
+    /// The stored id of the cluster, if there is one.
+    pub fn cluster_id(&self) -> Option<String> {
+        self.shared.log_dirs.iter().find_map(|log_dir| meta_in(&log_dir.path()).ok()??.cluster_id)
+    }
+}
+
+/// Reads `meta.properties`; `None` if the directory is new or cannot be read.
+fn meta_in(directory: &Path) -> Result<Option<MetaProperties>, OpenError> {
+    let path = directory.join(META_PROPERTIES);
+    let bytes = small_file::read_if_present(&path).unwrap_or_default();
+    let decoded = bytes.map(|bytes| MetaProperties::decode(&bytes)).transpose();
+    decoded.map_err(|reason| OpenError::BadMetaProperties { path, reason })
+}

@@ -1,0 +1,70 @@
+//! The leader epochs of a log, which stay in memory while it is closed.
+
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
+
+use ketcd_base::types::{LeaderEpoch, Offset};
+use parking_lot::Mutex;
+
+use super::Log;
+use crate::format::leader_epochs::Epochs;
+
+#[derive(Debug)]
+pub(super) struct EpochCache {
+    pub entries: Mutex<Epochs>,
+    /// The newest of the entries, -1 if there is none.
+    latest: AtomicI32,
+    /// Whether `leader-epoch-checkpoint` lacks changes of the entries.
+    pub is_dirty: AtomicBool,
+}
+
+impl EpochCache {
+    pub fn new(entries: Vec<(i32, i64)>) -> Self {
+        let epochs = Epochs::new(entries);
+        let latest = AtomicI32::new(epochs.latest().unwrap_or(-1));
+        Self { latest, entries: Mutex::new(epochs), is_dirty: AtomicBool::new(false) }
+    }
+}
+
+impl Log {
+    /// The newest leader epoch in the log.
+    pub fn latest_epoch(&self) -> Option<LeaderEpoch> {
+        let latest = self.epochs.latest.load(Ordering::Acquire);
+        (latest >= 0).then_some(LeaderEpoch(latest))
+    }
+
+    /// Starts leader epoch `epoch` at the log's end. Call before the first append of the epoch.
+    /// An epoch that is not newer than the latest changes nothing. Writes no file: the next sync writes the checkpoint, and recovery
+    /// rebuilds lost entries from the batches.
+    pub fn begin_epoch(&self, epoch: LeaderEpoch) {
+        self.assign_epoch(epoch, self.log_end.load(Ordering::Acquire));
+    }
+
+    pub(crate) fn assign_epoch(&self, epoch: LeaderEpoch, start_offset: i64) {
+        self.change_epochs(|epochs| epochs.assign(epoch.get(), start_offset));
+    }
+
+    /// Changes the epochs; `change` returns whether it changed them.
+    pub(crate) fn change_epochs(&self, change: impl FnOnce(&mut Epochs) -> bool) {
+        let mut epochs = self.epochs.entries.lock();
+        if change(&mut epochs) {
+            self.epochs.latest.store(epochs.latest().unwrap_or(-1), Ordering::Release);
+            self.epochs.is_dirty.store(true, Ordering::Release);
+        }
+    }
+
+    /// The end of `epoch` in this log (`OffsetForLeaderEpoch`): the largest epoch not above it, and the offset where the next one
+    /// begins. `None` if the epoch is newer than the log's latest, or the log has none.
+    pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
+        self.epochs.entries.lock().end_offset_for(epoch, self.log_end_offset())
+    }
+
+    /// The leader epoch of the record at `offset`.
+    pub fn epoch_of(&self, offset: Offset) -> Option<LeaderEpoch> {
+        self.epochs.entries.lock().epoch_of(offset.get()).map(LeaderEpoch)
+    }
+
+    /// All epochs and their start offsets, for checkpoints.
+    pub(crate) fn epoch_entries(&self) -> Vec<(i32, i64)> {
+        self.epochs.entries.lock().entries().to_vec()
+    }
+}

@@ -1,0 +1,270 @@
+//! Logs that cannot be opened or written although their directory is online (rule B5).
+//!
+//! The error number does not decide whether a log works. The log stores the operation that failed, and works again when a retry succeeds.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use ketcd_base::types::{MaybeFuture, Millis, Offset, TopicPartition};
+use ketcd_base::{info, warn};
+use ketcd_protocol::records::batch::BatchHeader;
+use parking_lot::Mutex;
+
+use super::Log;
+use super::writer_queue::WriterState;
+use crate::error::Unusable;
+use crate::format::file_names::SegmentFile;
+use crate::log_dir::gate::{self, Permit};
+
+/// Writes count as failing when they have failed for this long: a moment without free descriptors must not move leaderships.
+const FAILING_AFTER_MS: Millis = 900;
+
+/// Whether a log accepts records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LogHealth {
+    /// It accepts records.
+    Works,
+    /// It can be read; its disk is full, or its writes keep failing.
+    NotWritten,
+    /// Its disk does not respond, or has not responded reliably since a hang. What is in memory can be read.
+    Hangs,
+    /// The last attempt to open its files failed.
+    NotOpened,
+    /// Its directory failed.
+    Offline,
+}
+
+/// A log that keeps failing, for an operator.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FailingLog {
+    pub partition: TopicPartition,
+    /// [`LogHealth::NotOpened`] or [`LogHealth::NotWritten`].
+    pub health: LogHealth,
+    /// Its directory.
+    pub path: PathBuf,
+    pub cause: String,
+}
+
+/// An operation on a log's files.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Attempt {
+    Open,
+    /// The append of a batch with this header and size.
+    Append(BatchHeader, usize),
+    Sync,
+    /// The write of a point, or of the index entries between two.
+    Point,
+    /// The search for the file of the active segment.
+    Find,
+}
+
+impl Attempt {
+    /// Whether its failure is stored in place of an `earlier` one. A point must not hide a failure that costs records.
+    const fn replaces(self, earlier: Self) -> bool {
+        !matches!(self, Self::Point) || matches!(earlier, Self::Point | Self::Open)
+    }
+}
+
+/// Why the last attempt to open or write a log's files failed.
+#[derive(Debug, Default)]
+pub(super) struct FailureState {
+    last: Mutex<Option<Box<LogFailure>>>,
+    /// Whether that failure is that the file of the active segment is permanently missing.
+    pub lacks_active_file: AtomicBool,
+}
+
+/// The last operation that failed.
+#[derive(Debug, Clone)]
+struct LogFailure {
+    attempt: Attempt,
+    cause: String,
+    /// The log's end at that time.
+    end: Offset,
+    /// The first failure since the log worked, on [`ketcd_base::types::Clock::elapsed_ms`].
+    since_ms: Millis,
+    health: LogHealth,
+    /// [`Log::try_again`] is in the log's queue.
+    is_queued: bool,
+}
+
+impl Log {
+    /// Whether the log accepts records, as of the last check. Reads memory only.
+    pub fn health(&self) -> LogHealth {
+        let log_dir = self.log_dir();
+        let own = self.failure.last.lock().as_ref().map_or(LogHealth::Works, |failure| failure.health);
+        match own {
+            _ if log_dir.check().is_err() => LogHealth::Offline,
+            LogHealth::NotOpened => own,
+            _ if log_dir.responsiveness.hang().is_some() => LogHealth::Hangs,
+            _ if !log_dir.takes_records() => LogHealth::NotWritten,
+            own => own,
+        }
+    }
+
+    /// Whether an operation has failed that [`Log::try_again`] can repeat.
+    pub fn has_failed(&self) -> bool {
+        self.failure.last.lock().is_some()
+    }
+
+    /// Repeats the operation that failed, without records. `is_replaceable`: another replica has all committed records. A log whose files were
+    /// removed is then closed and found damaged. Otherwise it keeps its open files, which are the last that have the records.
+    ///
+    /// Returns whether the log works again.
+    pub fn try_again(self: &Arc<Self>, is_replaceable: bool) -> MaybeFuture<bool> {
+        let was_queued = |failure: &mut LogFailure| std::mem::replace(&mut failure.is_queued, true);
+        if self.failure.last.lock().as_deref_mut().is_none_or(was_queued) {
+            return MaybeFuture::Ready(false);
+        }
+        let repeated = self.submit(move |log, state| {
+            let repeated = log.repeat(state, is_replaceable);
+            match &repeated {
+                Err(Unusable::Io(_) | Unusable::DiskFull { .. }) => {
+                    log.failure.last.lock().iter_mut().for_each(|failure| failure.is_queued = false);
+                }
+                // Damage, or a failed directory, is reported and repaired in its own way.
+                _ => log.end_failure(|_| true),
+            }
+            repeated
+        });
+        repeated.map(|repeated| repeated.is_ok())
+    }
+
+    fn repeat(self: &Arc<Self>, state: &mut WriterState, is_replaceable: bool) -> Result<(), Unusable> {
+        let Some(failure) = self.failure.last.lock().clone() else { return Ok(()) };
+        if is_replaceable && self.check_active_file().is_err() {
+            self.reopen_unfinished(state);
+            return self.writer(state).map(drop);
+        }
+        let writer = self.writer(state)?;
+        match failure.attempt {
+            Attempt::Open => Ok(()),
+            Attempt::Find => self.check_active_file(),
+            Attempt::Sync => self.sync_now().map(drop),
+            Attempt::Point => self.check_active_file().and_then(|()| writer.repeat_point(self)),
+            // Other batches were appended since.
+            Attempt::Append(..) if self.log_end_offset() > failure.end => Ok(()),
+            Attempt::Append(header, size) => {
+                let header = BatchHeader { base_offset: writer.end.offset, ..header };
+                let log_dir = self.log_dir();
+                writer.make_room(self, &header, size, log_dir.clock.latest_ms(), &self.config())?;
+                // Zeros are what the file has after its last batch.
+                let end = u64::from(writer.end.position);
+                let written = gate::overwrite(&Permit::UNUSED, &writer.file, end..end + size as u64);
+                let written = written.map_err(|error| log_dir.write_error("append", error));
+                written.inspect_err(|error| self.note_not_written(failure.attempt, error))
+            }
+        }
+    }
+
+    /// Fails if the file of the active segment was removed. Waits for the disk.
+    pub(crate) fn check_active_file(&self) -> Result<(), Unusable> {
+        let is_missing = |path: String| matches!(self.log_dir().volume.file_size(&path), Ok(None));
+        if !self.active_file().is_some_and(is_missing) {
+            return Ok(());
+        }
+        let error = self.active_file_removed();
+        self.note_not_written(Attempt::Find, &error);
+        Err(error)
+    }
+
+    fn active_file(&self) -> Option<String> {
+        Some(SegmentFile::Log.path(&self.directory(), self.segments()?.last()?.base_offset()))
+    }
+
+    pub(crate) fn active_file_removed(&self) -> Unusable {
+        let path = self.active_file().unwrap_or_default();
+        let cause =
+            format!("{path} was removed, so a restart loses the records unless another replica has them");
+        Unusable::Io(Arc::new(io::Error::new(io::ErrorKind::NotFound, cause)))
+    }
+
+    pub(crate) fn note_opened(&self) {
+        self.end_failure(|failure| matches!(failure.attempt, Attempt::Open));
+    }
+
+    /// To be called when another file has become the active segment.
+    pub(crate) fn forget_removed_file(&self) {
+        self.end_failure(|failure| matches!(failure.attempt, Attempt::Find));
+    }
+
+    pub(crate) fn note_not_opened(&self, error: &Unusable) {
+        self.note_failure(Attempt::Open, error, |_| LogHealth::NotOpened);
+    }
+
+    pub(crate) fn note_not_written(&self, attempt: Attempt, error: &Unusable) {
+        if matches!(error, Unusable::Io(_) | Unusable::DiskFull { .. }) {
+            self.note_failure(attempt, error, |failing_ms| {
+                if failing_ms < FAILING_AFTER_MS { LogHealth::Works } else { LogHealth::NotWritten }
+            });
+        }
+    }
+
+    /// `health_after` gets the time since the first failure.
+    fn note_failure(&self, attempt: Attempt, error: &Unusable, health_after: impl Fn(Millis) -> LogHealth) {
+        let log_dir = self.log_dir();
+        let cause = match error {
+            Unusable::DiskFull { .. } if log_dir.space().lacks_inodes => {
+                "its file system has no inodes left".to_owned()
+            }
+            Unusable::DiskFull { .. } => {
+                "its file system has no space left, or a quota is used up".to_owned()
+            }
+            Unusable::Io(error) => error.to_string(),
+            other => other.to_string(),
+        };
+        let now_ms = log_dir.clock.elapsed_ms();
+        let end = self.log_end_offset();
+        let mut failure = self.failure.last.lock();
+        if failure.as_ref().is_some_and(|earlier| !attempt.replaces(earlier.attempt)) {
+            return;
+        }
+
+        let before = failure.as_ref().map(|before| before.health);
+        let (since_ms, is_queued) =
+            failure.as_ref().map_or((now_ms, false), |it| (it.since_ms, it.is_queued));
+        let health = health_after(now_ms - since_ms);
+        *failure =
+            Some(Box::new(LogFailure { attempt, cause: cause.clone(), end, since_ms, health, is_queued }));
+        let lacks_file = matches!(attempt, Attempt::Find) && health == LogHealth::NotWritten;
+        self.failure.lacks_active_file.store(lacks_file, Ordering::Relaxed);
+        drop(failure);
+        if before == Some(health) {
+            return;
+        }
+        // A full disk is logged once, not for each of its logs.
+        if health != LogHealth::Works && !log_dir.is_full() {
+            let what = if health == LogHealth::NotOpened { "opened" } else { "written" };
+            warn!(partition = %self.partition(), path = %self.path().display(), cause, "a log cannot be {what}");
+        }
+        log_dir.failed_logs.lock().insert(self.partition().clone());
+        log_dir.health_changed();
+    }
+
+    fn end_failure(&self, has_ended: impl FnOnce(&LogFailure) -> bool) {
+        let mut failure = self.failure.last.lock();
+        let Some(ended) = failure.take_if(|failure| has_ended(failure)) else { return };
+        self.failure.lacks_active_file.store(false, Ordering::Relaxed);
+        drop(failure);
+        if ended.health != LogHealth::Works {
+            info!(partition = %self.partition(), cause = ended.cause, "a log that had failed works again");
+            self.log_dir().health_changed();
+        }
+    }
+
+    /// Why the log keeps failing, unless the state of its directory explains it.
+    pub(crate) fn failing(&self) -> Option<FailingLog> {
+        let LogFailure { health, cause, .. } = *self.failure.last.lock().clone()?;
+        let is_own = match health {
+            LogHealth::NotOpened => self.log_dir().check().is_ok(),
+            LogHealth::NotWritten => self.log_dir().takes_records(),
+            _ => false,
+        };
+        is_own.then(|| FailingLog { partition: self.partition().clone(), health, path: self.path(), cause })
+    }
+
+    fn path(&self) -> PathBuf {
+        self.log_dir().path().join(self.directory())
+    }
+}

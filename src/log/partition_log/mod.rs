@@ -1,0 +1,515 @@
+//! One log: its offsets, leader epochs and segments. Only this module and those inside it see the fields of [`Log`].
+//!
+//! A log is *closed* (no file, no map, a few hundred bytes) or *open*, with a [`writer`] in its [`writer_queue`]. [`mod@write`] and
+//! [`read`] use an open log, and [`recovery`] opens and closes it.
+
+mod epochs;
+pub(super) mod expiry;
+pub(super) mod failing;
+mod index_files;
+mod kept_points;
+mod list_file;
+pub(super) mod read;
+pub(super) mod recovery;
+pub(super) mod registry;
+pub(super) mod tiering;
+pub(super) mod write;
+pub(super) mod writer;
+pub(super) mod writer_queue;
+
+use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
+
+use arc_swap::{ArcSwap, ArcSwapOption};
+use ketcd_base::types::{MaybeFuture, Millis, Offset, TopicId, TopicPartition};
+use ketcd_config::TopicConfig;
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+
+use self::epochs::EpochCache;
+use self::expiry::Expiry;
+use self::failing::FailureState;
+use self::list_file::ListState;
+use self::read::read_committed::UnstableOffsets;
+use self::registry::{LogRegistry, Usage};
+use self::write::sync::Syncs;
+use self::writer_queue::{Closed, WriterState, Writes};
+use super::callbacks::Callback;
+use super::error::Unusable;
+use super::format::clean_shutdown::{LogEnd, UNKNOWN};
+use super::format::offset;
+use super::log_dir::LogDir;
+use super::log_dir::gate::Permit;
+use super::log_dir::offset_checkpoints::Checkpoint;
+use super::producers::ProducerEntry;
+use super::removal_reason::RemovalReason;
+use super::segment::Segment;
+
+/// The logs of a broker.
+pub(super) type LogTable = Mutex<HashMap<TopicPartition, Arc<Log>>>;
+
+/// One partition's log. Cheap while idle; shared by all readers and writers of the partition.
+#[derive(Debug)]
+pub struct Log {
+    /// See [`Log::log_dir`].
+    log_dir: ArcSwap<LogDir>,
+    partition: TopicPartition,
+    topic_id: TopicId,
+    config: ArcSwap<TopicConfig>,
+    log_start: AtomicI64,
+    log_end: AtomicI64,
+    high_watermark: AtomicI64,
+    recovery_point: AtomicI64,
+    size_bytes: AtomicU64,
+    /// Largest timestamp of the first segment, as of the last retention check or close; [`Millis::MIN`] before the first.
+    first_largest_timestamp: AtomicI64,
+    /// Whether the offsets above and the open transactions are known. Otherwise the log must be opened first, for example after an unclean
+    /// stop.
+    recovered: AtomicBool,
+    /// See [`Log::lacks_end`].
+    lacks_end: AtomicBool,
+    /// See [`Log::lacks_directory`].
+    lacks_directory: AtomicBool,
+    segments: ArcSwapOption<Vec<Arc<Segment>>>,
+    /// Write-locked while segment files are renamed, read-locked while one is opened by name.
+    swapping: RwLock<()>,
+    /// See [`Log::has_uncommitted_reads`].
+    uncommitted_reads: AtomicU32,
+    /// `None` while the log is closed. Lock order: `swapping`, the files of a segment's indexes, this one.
+    list: Mutex<Option<Box<ListState>>>,
+    /// `None` unless the log is compacted.
+    expiry: Mutex<Option<Box<Expiry>>>,
+    epochs: EpochCache,
+    undecided: UnstableOffsets,
+    writes: Writes,
+    syncs: Syncs,
+    failure: FailureState,
+    usage: Usage,
+    /// Called after every append; see [`Log::on_append`].
+    appended: Callback<dyn Fn(Offset, usize) + Send + Sync>,
+    /// Called when the log is found damaged; see [`Log::on_damage`].
+    damaged: Callback<dyn Fn() + Send + Sync>,
+}
+
+impl Log {
+    pub(super) fn new(
+        log_dir: Arc<LogDir>,
+        registry: &Arc<LogRegistry>,
+        partition: TopicPartition,
+        topic_id: TopicId,
+        config: Arc<TopicConfig>,
+        ClosedLogState { closed, recovery_point, end }: ClosedLogState,
+    ) -> Arc<Self> {
+        let recovered = !matches!(closed, Closed::Unclean) && end.first_undecided != Some(UNKNOWN);
+        let log = Arc::new_cyclic(|me| Self {
+            usage: Usage::new(registry, me, log_dir.clock.elapsed().as_secs()),
+            log_dir: ArcSwap::new(log_dir),
+            partition,
+            topic_id,
+            config: ArcSwap::new(config),
+            log_start: AtomicI64::new(end.log_start),
+            log_end: AtomicI64::new(end.log_end),
+            high_watermark: AtomicI64::new(end.high_watermark),
+            recovery_point: AtomicI64::new(recovery_point),
+            size_bytes: AtomicU64::new(end.size_bytes),
+            first_largest_timestamp: AtomicI64::new(end.first_largest_timestamp),
+            recovered: AtomicBool::new(recovered),
+            lacks_end: AtomicBool::new(false),
+            lacks_directory: AtomicBool::new(false),
+            segments: ArcSwapOption::empty(),
+            swapping: RwLock::new(()),
+            uncommitted_reads: AtomicU32::new(0),
+            epochs: EpochCache::new(end.epochs),
+            list: Mutex::new(None),
+            expiry: Mutex::new(None),
+            undecided: UnstableOffsets::new(end.first_undecided),
+            writes: Writes::new(closed),
+            syncs: Syncs::default(),
+            failure: FailureState::default(),
+            appended: Callback::default(),
+            damaged: Callback::default(),
+        });
+        log.activate();
+        log
+    }
+
+    pub const fn partition(&self) -> &TopicPartition {
+        &self.partition
+    }
+
+    /// The topic's id.
+    pub const fn topic_id(&self) -> TopicId {
+        self.topic_id
+    }
+
+    pub fn directory_id(&self) -> uuid::Uuid {
+        self.log_dir().directory_id
+    }
+
+    /// Offset of the first record that may be read here. Grows by retention, DeleteRecords and tiering: a tiered partition has earlier
+    /// records in the bucket.
+    #[inline]
+    pub fn log_start_offset(&self) -> Offset {
+        offset(self.log_start.load(Ordering::Acquire))
+    }
+
+    /// Offset that the next record gets. Only a lower bound before [`Log::ready`] has succeeded once.
+    #[inline]
+    pub fn log_end_offset(&self) -> Offset {
+        offset(self.log_end.load(Ordering::Acquire))
+    }
+
+    /// End of the committed records, as last set by [`Log::update_high_watermark`].
+    #[inline]
+    pub fn high_watermark(&self) -> Offset {
+        offset(self.high_watermark.load(Ordering::Acquire))
+    }
+
+    /// Moves the high watermark forward to `to`, at most to the log's end. The caller ensures that the records are committed.
+    /// Returns the new high watermark.
+    ///
+    /// Several threads may call this concurrently: only a truncation moves it back.
+    pub fn update_high_watermark(&self, to: Offset) -> Offset {
+        let to = to.get().min(self.log_end.load(Ordering::Acquire));
+        let before = self.high_watermark.fetch_max(to, Ordering::AcqRel);
+        self.activate();
+        offset(before.max(to))
+    }
+
+    /// All records below this offset are synced.
+    pub fn recovery_point(&self) -> Offset {
+        offset(self.recovery_point.load(Ordering::Acquire))
+    }
+
+    /// Bytes of all segments, without the zeros after the last record.
+    pub fn size_bytes(&self) -> u64 {
+        self.size_bytes.load(Ordering::Relaxed)
+    }
+
+    /// The current configuration.
+    pub fn config(&self) -> Arc<TopicConfig> {
+        self.config.load_full()
+    }
+
+    /// Changes the configuration, from the next operation on.
+    pub fn update_config(&self, config: Arc<TopicConfig>) {
+        // Storing a new value is expensive, because it visits every thread.
+        if !Arc::ptr_eq(&self.config.load(), &config) {
+            self.config.store(config);
+        }
+    }
+
+    /// Whether the log's offsets are known. Otherwise the log must be opened first, for example after an unclean stop.
+    #[inline]
+    pub fn is_recovered(&self) -> bool {
+        self.recovered.load(Ordering::Acquire)
+    }
+
+    /// Whether its recovery is queued or runs. A recovery that has failed or found damage has ended.
+    pub fn is_recovering(&self) -> bool {
+        !self.is_recovered() && self.is_busy() && !self.has_failed() && self.log_dir().check().is_ok()
+    }
+
+    /// Waits until the log's offsets are known, recovering it after an unclean shutdown. After a clean start
+    /// it is ready immediately, without file access.
+    pub fn ready(self: &Arc<Self>) -> MaybeFuture<Result<(), Unusable>> {
+        if let Err(error) = self.log_dir().check() {
+            return MaybeFuture::Ready(Err(error));
+        }
+        if self.is_recovered() {
+            return MaybeFuture::Ready(Ok(()));
+        }
+        self.settled()
+    }
+
+    /// Whether the log can be used now. Otherwise this starts its recovery, unless that is queued already: callers may ask again and again.
+    pub fn is_ready(self: &Arc<Self>) -> bool {
+        if self.log_dir().check().is_err() {
+            return false;
+        }
+        if !self.is_recovered() && !self.is_busy() {
+            drop(self.settled());
+        }
+        self.is_recovered()
+    }
+
+    /// Whether all requested changes of the log are done and, with `ketcd.flush=ack`, synced.
+    pub fn is_settled(&self) -> bool {
+        !self.is_busy() && self.durable_end_offset() == self.log_end_offset()
+    }
+
+    /// Waits until all earlier operations on the log are done, recovering it first if needed: no operation of an earlier role is in
+    /// progress then. With `ketcd.flush=ack` also waits until they are synced, because only synced records count.
+    pub fn settled(self: &Arc<Self>) -> MaybeFuture<Result<(), Unusable>> {
+        let settled = self.submit(|log, state| log.writer(state).map(drop));
+        if !self.config_ref().flush_ack {
+            return settled;
+        }
+        let log = Arc::clone(self);
+        MaybeFuture::Pending(Box::pin(async move {
+            settled.await?;
+            log.flush().await
+        }))
+    }
+
+    /// The state of the log's idempotent producers, by id.
+    pub fn producers(self: &Arc<Self>) -> MaybeFuture<Result<Vec<ProducerEntry>, Unusable>> {
+        if let WriterState::Open(writer) = &self.writes.queue.lock().state {
+            return MaybeFuture::Ready(Ok(writer.producers.describe()));
+        }
+        self.submit(|log, state| log.writer(state).map(|writer| writer.producers.describe()))
+    }
+
+    /// Writes an offset of this log to a checkpoint of its log directory.
+    pub(super) fn store_offset(&self, kind: Checkpoint, at: Offset) -> Result<(), Unusable> {
+        let partition = self.partition.clone();
+        self.log_dir().store(kind, move |offsets| {
+            offsets.insert(partition.clone(), at.get());
+        })
+    }
+
+    /// The first offset that was never cleaned; `None` if the log was never compacted.
+    pub(super) fn cleaned_offset(&self) -> Option<i64> {
+        self.log_dir().checkpoints.lock().find(Checkpoint::Cleaner, &self.partition)
+    }
+
+    /// Name of the partition's directory, relative to the volume.
+    pub(super) fn directory(&self) -> String {
+        self.partition.to_string()
+    }
+
+    pub(super) fn config_ref(&self) -> arc_swap::Guard<Arc<TopicConfig>> {
+        self.config.load()
+    }
+
+    /// The segments in order, the active one last; `None` while the log is closed.
+    pub(super) fn segments(&self) -> Option<Arc<Vec<Arc<Segment>>>> {
+        self.segments.load_full()
+    }
+
+    pub(super) fn segments_ref(&self) -> arc_swap::Guard<Option<Arc<Vec<Arc<Segment>>>>> {
+        self.segments.load()
+    }
+
+    pub(super) fn has_segment(&self, segment: &Arc<Segment>) -> bool {
+        self.segments_ref().as_ref().is_some_and(|all| contains(all, segment))
+    }
+
+    /// Replaces the segments. Waits until no other thread uses the index files of those that leave the log.
+    pub(super) fn set_segments(&self, segments: Option<Vec<Arc<Segment>>>) {
+        debug_assert!(
+            segments.iter().flatten().is_sorted_by(|one, next| one.base_offset() < next.base_offset()),
+            "the segments of {} are out of order",
+            self.partition
+        );
+        let new = segments.map(Arc::new);
+        let old = self.segments.swap(new.clone()).unwrap_or_default();
+
+        let staying = new.as_ref().map(|all| all.as_slice()).unwrap_or_default();
+        for leaving in old.iter().filter(|segment| !contains(staying, segment)) {
+            leaving.indexes.give_up_files();
+        }
+        if new.is_none() {
+            *self.list.lock() = None;
+        }
+        self.activate();
+    }
+
+    pub(super) fn push_segment(&self, segment: Arc<Segment>) {
+        let mut segments: Vec<_> = self.segments().map(|all| all.as_ref().clone()).unwrap_or_default();
+        segments.push(segment);
+        self.set_segments(Some(segments));
+    }
+
+    /// Sets the listener that is called after every append, in order, before the append returns. Other appends wait meanwhile: it must
+    /// be short and must not append. Only the first call of `on_append` has an effect. With `ketcd.flush=ack` the listener is called
+    /// after each sync, once for all appends that the sync covers.
+    pub fn on_append(&self, listener: impl Fn(Offset, usize) + Send + Sync + 'static) {
+        self.appended.set(Box::new(listener));
+    }
+
+    /// Sets the listener that is called each time the log's files are opened and found damaged. It runs before the error is returned,
+    /// on a storage thread that holds no lock. Only the first call of `on_damage` has an effect.
+    pub fn on_damage(&self, report: impl Fn() + Send + Sync + 'static) {
+        self.damaged.set(Box::new(report));
+    }
+
+    /// Whether the last attempt to open the log has failed with [`Unusable::EndMissing`]. Unlike [`Log::damage`], this is already known
+    /// when the listener of [`Log::on_damage`] runs, and also while a storage thread works on the log.
+    pub fn lacks_end(&self) -> bool {
+        self.lacks_end.load(Ordering::Acquire)
+    }
+
+    /// Whether the log [lacks its end](Log::lacks_end) because its whole directory is gone, which a power failure does not explain.
+    pub fn lacks_directory(&self) -> bool {
+        self.lacks_end() && self.lacks_directory.load(Ordering::Acquire)
+    }
+
+    /// Notes what the log lacks, and calls the listener of [`Log::on_damage`]. Waits for the disk.
+    pub(super) fn report_damage(&self, error: &Unusable) {
+        if matches!(error, Unusable::EndMissing { .. }) {
+            let is_gone = matches!(self.log_dir().volume.list(&self.directory()), Ok(None));
+            self.lacks_directory.store(is_gone, Ordering::Release);
+            self.lacks_end.store(true, Ordering::Release);
+        }
+
+        if let Some(report) = self.damaged.get() {
+            report();
+        }
+    }
+
+    pub(super) fn publish_end(&self, end_offset: i64, size_bytes: usize, config: &TopicConfig) {
+        debug_assert!(end_offset >= self.log_end_offset().get(), "an append shortens {}", self.partition);
+        self.log_end.store(end_offset, Ordering::Release);
+        if config.flush_ack {
+            self.syncs.unsynced_bytes.fetch_add(size_bytes, Ordering::AcqRel);
+            return;
+        }
+        if let Some(listener) = self.appended.get() {
+            listener(offset(end_offset), size_bytes);
+        }
+    }
+
+    /// Reports `size_bytes` of appends to the listener: everything before `end` is synced.
+    pub(super) fn publish_synced(&self, end: Offset, size_bytes: usize) {
+        if size_bytes > 0
+            && let Some(listener) = self.appended.get()
+        {
+            listener(end.max(self.high_watermark()), size_bytes);
+        }
+    }
+
+    /// Passes a removal of this partition's records through the gate (rule S14).
+    pub fn permit(&self, reason: RemovalReason, offsets: Range<i64>) -> Result<Permit, Unusable> {
+        self.log_dir().permit(&self.partition, reason, offsets)
+    }
+
+    /// Permits the removal of the files before `end`, if the log begins no earlier.
+    pub(super) fn permit_before_start(&self, end: i64) -> Result<Permit, Unusable> {
+        self.permit(RemovalReason::BeforeStart { start: self.log_start_offset() }, 0..end)
+    }
+
+    pub(super) fn set_log_start(&self, _: &Permit, start_offset: i64) {
+        self.log_start.fetch_max(start_offset, Ordering::AcqRel);
+        self.high_watermark.fetch_max(start_offset, Ordering::AcqRel);
+        self.activate();
+    }
+
+    /// Sets the offsets after the log was opened or truncated.
+    pub(super) fn set_offsets(&self, start: i64, end: i64, recovery_point: i64) {
+        debug_assert!((0..=end).contains(&start), "the log begins at {start} and ends at {end}");
+        debug_assert!(recovery_point <= end, "the log is synced to {recovery_point}, but ends at {end}");
+
+        self.log_start.store(start, Ordering::Release);
+        self.log_end.store(end, Ordering::Release);
+        self.recovery_point.store(recovery_point, Ordering::Release);
+        let high_watermark = self.high_watermark.load(Ordering::Acquire);
+        self.high_watermark.store(high_watermark.max(start).min(end), Ordering::Release);
+        self.recovered.store(true, Ordering::Release);
+        self.activate();
+    }
+
+    /// The log directory for a read. Fails while the directory is offline.
+    pub(super) fn dir_for_read(&self) -> Result<arc_swap::Guard<Arc<LogDir>>, Unusable> {
+        let log_dir = self.log_dir();
+        log_dir.check()?;
+        self.touch_in(&log_dir);
+        Ok(log_dir)
+    }
+
+    /// The log directory for an append.
+    pub(super) fn dir_for_append(&self) -> Result<arc_swap::Guard<Arc<LogDir>>, Unusable> {
+        let log_dir = self.dir_for_read()?;
+        log_dir.check_responsive()?;
+        // The open file would take the records, but no restart would find them.
+        if self.failure.lacks_active_file.load(Ordering::Relaxed) {
+            return Err(self.active_file_removed());
+        }
+        Ok(log_dir)
+    }
+
+    /// Fails while the disk hangs. Appends must not wait then: they would hold up their connections, and use up the memory for requests.
+    pub fn check_responsive(&self) -> Result<(), Unusable> {
+        self.log_dir().check_responsive()
+    }
+
+    /// Whether files of the log are open.
+    pub fn is_open(&self) -> bool {
+        self.segments.load().is_some()
+    }
+
+    /// Producers that last wrote before this time have expired at `now`.
+    pub(super) fn producers_expire_before(&self, now: Millis) -> Millis {
+        now.saturating_sub(self.log_dir().options.producer_id_expiration_ms.load(Ordering::Relaxed))
+    }
+
+    /// The log directory of the log. It changes only while the log's writer is held: see [`Log::change_dir`].
+    pub(super) fn log_dir(&self) -> arc_swap::Guard<Arc<LogDir>> {
+        self.log_dir.load()
+    }
+
+    pub(super) fn is_in(&self, log_dir: &Arc<LogDir>) -> bool {
+        Arc::ptr_eq(&self.log_dir.load(), log_dir)
+    }
+
+    /// Lets `rename` move the files to the log directory `to`, which is the log's from then on. The caller holds the log's writer.
+    pub(super) fn change_dir(
+        &self,
+        to: &Arc<LogDir>,
+        rename: impl FnOnce() -> Result<(), Unusable>,
+    ) -> Result<(), Unusable> {
+        // The locks keep other threads from syncing the old files instead of the new ones, and from opening a file whose name changes.
+        let _no_sync = self.syncs.running.lock();
+        let _alone = self.swapping.write();
+        rename()?;
+        self.log_dir.swap(Arc::clone(to)).logs.fetch_sub(1, Ordering::Relaxed);
+        to.logs.fetch_add(1, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// While the guard lives, the files of the segments keep their names.
+    pub(super) fn hold_file_names(&self) -> RwLockReadGuard<'_, ()> {
+        self.swapping.read()
+    }
+
+    pub(super) fn is_removed(&self) -> bool {
+        self.syncs.removed.load(Ordering::Acquire)
+    }
+}
+
+fn contains(segments: &[Arc<Segment>], segment: &Arc<Segment>) -> bool {
+    segments
+        .get(read::segment_of(segments, segment.base_offset()))
+        .is_some_and(|one| Arc::ptr_eq(one, segment))
+}
+
+/// The state of a log before its files are opened.
+#[derive(Debug)]
+pub(super) struct ClosedLogState {
+    pub closed: Closed,
+    pub recovery_point: i64,
+    pub end: LogEnd,
+}
+
+impl ClosedLogState {
+    pub fn new_log() -> Self {
+        Self { closed: Closed::New, recovery_point: 0, end: LogEnd::of_new_log() }
+    }
+
+    /// The state of a log that was closed cleanly.
+    pub const fn clean(end: LogEnd) -> Self {
+        let closed = Closed::Clean { active_base: end.active_base, active_position: end.active_position };
+        Self { closed, recovery_point: end.log_end, end }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn idle_log_handle_takes_at_most_528_bytes() {
+        assert!(size_of::<Log>() <= 528, "{}", size_of::<Log>());
+    }
+}

@@ -1,0 +1,271 @@
+//! Finds offsets by timestamp (ListOffsets). Runs on a storage thread, because it reads batches.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use ketcd_base::sys::Map;
+use ketcd_base::types::{LeaderEpoch, MaybeFuture, Millis, Offset};
+use ketcd_config::TopicConfig;
+use ketcd_protocol::records;
+use ketcd_protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
+use ketcd_protocol::records::compression::{self, CompressionError};
+
+use super::segment_of;
+use crate::background::io_threads::Work;
+use crate::error::ReadError;
+use crate::format::index::TimeEntry;
+use crate::format::offset;
+use crate::partition_log::Log;
+use crate::partition_log::write::validate::plain_bytes_max;
+use crate::segment::Segment;
+use crate::segment::holes::Hole;
+use crate::segment::scan::next_position;
+
+/// A record found by its timestamp.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FoundOffset {
+    pub timestamp: Millis,
+    pub offset: Offset,
+    /// Leader epoch of its batch.
+    pub leader_epoch: Option<LeaderEpoch>,
+}
+
+impl Log {
+    /// The first record before `end` whose timestamp is at least `timestamp`. Compressed batches are decompressed as needed.
+    pub fn offset_for_timestamp(
+        self: &Arc<Self>,
+        timestamp: Millis,
+        end: Offset,
+    ) -> MaybeFuture<Result<Option<FoundOffset>, ReadError>> {
+        self.search(move |log, segments| {
+            let start = log.log_start_offset().get();
+            // The record may be in a hole at the end of a segment, unless an older one follows that.
+            let mut passed: Option<Hole> = None;
+            for segment in segments.iter().filter(|segment| segment.base_offset() < end.get()) {
+                if segment.size_bytes() > 0 {
+                    let hole = passed.take();
+                    if log.largest_timestamp_of(segment) >= timestamp
+                        && let Some(found) = log.find_in_segment(segment, timestamp, start)?
+                    {
+                        return match hole {
+                            Some(hole)
+                                if log.find_in_segment(segment, Millis::MIN, start)? == Some(found) =>
+                            {
+                                Err(hole.error())
+                            }
+                            _ => Ok((found.offset < end).then_some(found)),
+                        };
+                    }
+                }
+                passed = segment.hole_ahead_of(segment.end_offset() - 1).or(passed);
+            }
+            passed.map_or(Ok(None), |hole| Err(hole.error()))
+        })
+    }
+
+    /// The first record with the largest timestamp among those before `end`.
+    pub fn max_timestamp_offset(
+        self: &Arc<Self>,
+        end: Offset,
+    ) -> MaybeFuture<Result<Option<FoundOffset>, ReadError>> {
+        self.search(move |log, segments| {
+            let start = log.log_start_offset().get();
+            let with_records = segments.iter().filter(|segment| segment.size_bytes() > 0);
+            let mut by_time: Vec<_> =
+                with_records.map(|segment| (log.largest_timestamp_of(segment), segment)).collect();
+            by_time.sort_by_key(|(largest, _)| Reverse(*largest));
+            let mut best: Option<FoundOffset> = None;
+            for (largest, segment) in by_time {
+                if largest < 0 || best.is_some_and(|best| best.timestamp > largest) {
+                    break;
+                }
+                let found = log.find_in_segment(segment, largest, start)?.filter(|found| found.offset < end);
+                // The record was deleted, or is not before `end`.
+                let found = match found {
+                    None => log.largest_in_segment(segment, start, end.get())?,
+                    found => found,
+                };
+                best = best.into_iter().chain(found).max_by_key(|one| (one.timestamp, Reverse(one.offset)));
+            }
+            Ok(best)
+        })
+    }
+
+    /// Runs `read` on a storage thread, and repeats it if a segment that it needed has left the log.
+    fn search<T: Send + 'static>(
+        self: &Arc<Self>,
+        read: impl Fn(&Arc<Self>, &[Arc<Segment>]) -> Result<T, ReadError> + Send + 'static,
+    ) -> MaybeFuture<Result<T, ReadError>> {
+        self.when_open(Work::LookUp, move |log| {
+            loop {
+                let segments = log.segments().ok_or_else(|| log.why_closed())?;
+                log.touch();
+                let first = segment_of(&segments, log.log_start_offset().get());
+                let found = read(log, segments.get(first..).unwrap_or_default());
+
+                if let Err(ReadError::Damaged { segment: base, position, .. }) = &found
+                    && let Some(segment) = segments.get(segment_of(&segments, base.get()))
+                    && !segment.has_hole_at(*position)
+                {
+                    log.check(segment, 0..segment.size_bytes())?;
+                }
+
+                let has_left = |segment| found.is_err() && !log.has_segment(segment);
+                if !segments.iter().any(|segment| segment.is_replaced() || has_left(segment)) {
+                    return found;
+                }
+                // The replacement is complete when this lock is free.
+                drop(log.swapping.read());
+            }
+        })
+    }
+
+    /// The last entry of a segment's time index for which `holds` is true. Waits for the disk.
+    pub(crate) fn last_time_entry(
+        &self,
+        segment: &Arc<Segment>,
+        holds: impl Fn(&TimeEntry) -> bool,
+    ) -> Result<Option<TimeEntry>, ReadError> {
+        self.retry(|| segment.floor_in(&segment.indexes.times, &holds))
+    }
+
+    /// The first record of `segment` at or after offset `from` with at least `timestamp`.
+    fn find_in_segment(
+        &self,
+        segment: &Arc<Segment>,
+        timestamp: Millis,
+        from: i64,
+    ) -> Result<Option<FoundOffset>, ReadError> {
+        // Batches up to the last entry below the timestamp are all below it.
+        let floor = self.last_time_entry(segment, |entry| entry.timestamp < timestamp)?;
+        let begin = floor.map_or(0, |entry| i64::from(entry.relative_offset)) + segment.base_offset();
+        let end_position = segment.size_bytes();
+        let map = self.retry(|| segment.map(end_position, self.config_ref().segment_bytes))?;
+        let mut position = self.retry(|| segment.position_of(&map, begin.max(from)))?;
+        while position < end_position {
+            let header = self.checked_header(segment, &map, position, end_position)?;
+            if header.max_timestamp >= timestamp && header.last_offset() >= from {
+                let found = self.find_in_batch(segment, &map, position, &header, timestamp, from)?;
+                if let Some(found) = found.filter(|found| found.timestamp >= timestamp) {
+                    return Ok(Some(found));
+                }
+            }
+            position = next_position(position, &header);
+        }
+        Ok(None)
+    }
+
+    /// The header at `position`, if its batch is intact: a damaged timestamp would make a search pass the batch.
+    fn checked_header(
+        &self,
+        segment: &Arc<Segment>,
+        map: &Map,
+        position: u32,
+        end_position: u32,
+    ) -> Result<BatchHeader, ReadError> {
+        let header = self.retry(|| segment.header_at(map, position, end_position))?;
+        let hole = || segment.holes().into_iter().find(|hole| hole.bytes.contains(&position));
+        if hole().is_none()
+            && let Some(unchecked) = segment.unchecked(position..next_position(position, &header))
+        {
+            self.check(segment, unchecked)?;
+        }
+        hole().map_or(Ok(header), |hole| Err(hole.error()))
+    }
+
+    /// The first record with the largest timestamp among those of `segment` from offset `from` to `end`. Reads the header of every batch.
+    fn largest_in_segment(
+        &self,
+        segment: &Arc<Segment>,
+        from: i64,
+        end: i64,
+    ) -> Result<Option<FoundOffset>, ReadError> {
+        let end_position = segment.size_bytes();
+        let map = self.retry(|| segment.map(end_position, self.config_ref().segment_bytes))?;
+        let mut position = self.retry(|| segment.position_of(&map, from))?;
+
+        let mut largest: Option<(Millis, u32, BatchHeader)> = None;
+        while position < end_position {
+            let header = self.retry(|| segment.header_at(&map, position, end_position))?;
+            if header.base_offset >= end {
+                break;
+            }
+            // Some records of the first batch may be deleted.
+            let timestamp = if header.base_offset < from {
+                let left = self.find_in_batch(segment, &map, position, &header, Millis::MAX, from)?;
+                left.map_or(-1, |left| left.timestamp)
+            } else {
+                header.max_timestamp
+            };
+            if timestamp > largest.as_ref().map_or(-1, |(largest, ..)| *largest) {
+                largest = Some((timestamp, position, header));
+            }
+            position = next_position(position, &header);
+        }
+
+        let Some((timestamp, position, header)) = largest else { return Ok(None) };
+        self.find_in_batch(segment, &map, position, &header, timestamp, from)
+    }
+
+    /// [`find_in_batch`] for the batch at `position`.
+    fn find_in_batch(
+        &self,
+        segment: &Arc<Segment>,
+        map: &Map,
+        position: u32,
+        header: &BatchHeader,
+        timestamp: Millis,
+        from: i64,
+    ) -> Result<Option<FoundOffset>, ReadError> {
+        map.populate(position as usize..next_position(position, header) as usize)
+            .map_err(|error| self.read_failed(segment, error))?;
+        let Some((header, bytes)) = segment.batch_at(map, position) else { return Ok(None) };
+        find_in_batch(&header, &bytes, timestamp, from, &self.config_ref()).map_err(|reason| {
+            ReadError::Damaged { segment: offset(segment.base_offset()), position, reason: reason.into() }
+        })
+    }
+}
+
+/// The first record of a batch at or after offset `from` with at least `timestamp`; if none has, that with the largest timestamp. If the
+/// records decompress to more than the log allows, the first record: a reader that starts there misses nothing.
+pub fn find_in_batch(
+    header: &BatchHeader,
+    bytes: &[u8],
+    timestamp: Millis,
+    from: i64,
+    config: &TopicConfig,
+) -> Result<Option<FoundOffset>, String> {
+    let found = |timestamp: Millis, at: i64| FoundOffset {
+        timestamp,
+        offset: offset(at),
+        leader_epoch: (header.partition_leader_epoch >= 0)
+            .then_some(LeaderEpoch(header.partition_leader_epoch)),
+    };
+    let first = || found(header.max_timestamp, header.base_offset.max(from));
+    if header.has_log_append_time() {
+        return Ok(Some(first()));
+    }
+
+    let codec = header.codec().ok_or("the codec is unknown")?;
+    let body = bytes.get(BATCH_HEADER_BYTES..).unwrap_or_default();
+    let plain = match compression::decompress(codec, body, plain_bytes_max(config)) {
+        Ok(plain) => plain,
+        Err(CompressionError::TooLarge { .. }) => return Ok(Some(first())),
+        Err(error) => return Err(error.to_string()),
+    };
+
+    let mut largest: Option<(Millis, i64)> = None;
+    for record in records::walk(&plain, header.record_count) {
+        let record = record.map_err(|error| error.to_string())?;
+        let at = header.base_offset + i64::from(record.offset_delta);
+        let time = header.base_timestamp.wrapping_add(record.timestamp_delta);
+        if at >= from && largest.is_none_or(|(largest, _)| time > largest) {
+            largest = Some((time, at));
+            if time >= timestamp {
+                break;
+            }
+        }
+    }
+
+    Ok(largest.map(|(time, at)| found(time, at)))
+}

@@ -1,0 +1,165 @@
+//! Notices aborted transactions that a `.txnindex` lacks although no sum can show it (rule S6). Waits for the disk.
+//!
+//! A segment without aborted transactions has no `.txnindex`. So if the file of a segment from Kafka or from ketcd 0.5.0 is lost, only the
+//! batches can tell. Reading all such segments would take as long as the log is large. Instead, a reader follows the transactions in the records
+//! that it has asked for to their markers.
+//!
+//! For example, a consumer reads the offsets 100 to 200, and producer 7 has a transactional batch at 150. The walk over the batch headers begins
+//! at 100 and ends at that producer's marker, at 230. If the marker aborts and its segment does not list it, that segment's index is rebuilt.
+//! Without a transactional batch, the walk ends at 200.
+
+use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use ketcd_base::sys::Map;
+use ketcd_protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
+use ketcd_protocol::records::marker::EndMarker;
+
+use crate::error::ReadError;
+use crate::partition_log::Log;
+use crate::partition_log::recovery::replay::rebuild_aborted;
+use crate::producers::transactions::AbortedTransaction;
+use crate::segment::scan::{ScanOptions, next_position, scan_from};
+use crate::segment::{BlockingIo, Segment};
+
+/// Bytes that a walk reads before it checks whether it may end.
+const STRIDE_BYTES: u32 = 256 << 10;
+
+/// Follows transactions through the batches of a log.
+struct Walk {
+    /// The batches before this offset were seen.
+    next: i64,
+    /// For each producer whose marker is still to come, the offset of its first batch in this walk.
+    open: HashMap<i64, i64>,
+}
+
+impl Walk {
+    /// The walk has seen the markers of all transactional records before this offset.
+    fn decided_end(&self) -> i64 {
+        self.open.values().copied().fold(self.next, i64::min)
+    }
+
+    /// Takes the next batch. Returns whether it is a marker that aborts records which the walk has seen.
+    fn add(&mut self, header: &BatchHeader, batch: &[u8]) -> bool {
+        self.next = self.next.max(header.next_offset());
+        if !header.is_control() {
+            // Compaction empties only batches of decided transactions, and may have removed their marker.
+            if header.is_transactional() && header.record_count > 0 {
+                self.open.entry(header.producer_id).or_insert(header.base_offset);
+            }
+            return false;
+        }
+
+        let has_records = self.open.remove(&header.producer_id).is_some();
+        let marker = batch.get(BATCH_HEADER_BYTES..).and_then(|body| EndMarker::read(header, body));
+        has_records && marker.is_some_and(|marker| !marker.commits) && header.verify_crc(batch).is_ok()
+    }
+}
+
+impl Log {
+    /// Rebuilds each `.txnindex` that lacks an aborted transaction with records at these `offsets`.
+    pub(super) fn restore_missing_aborts(&self, offsets: Range<i64>) -> Result<(), ReadError> {
+        let Some(first) = self.segment_to_walk(offsets.start)? else { return Ok(()) };
+        if first.are_aborts_compared(&offsets) {
+            return Ok(());
+        }
+
+        let end = self.walk_to_markers(&offsets)?;
+        // Otherwise each fetch within a long transaction would walk to its marker again.
+        first.note_aborts_compared(offsets.start..end);
+        Ok(())
+    }
+
+    /// Returns the offset up to which no record lacks its aborted transaction any more.
+    fn walk_to_markers(&self, offsets: &Range<i64>) -> Result<i64, ReadError> {
+        let mut walk = Walk { next: offsets.start, open: HashMap::new() };
+        while walk.decided_end() < offsets.end {
+            let from = walk.next;
+            let Some(segment) = self.segment_to_walk(from)? else { return Ok(i64::MAX) };
+
+            // A long walk must not let the log be closed as idle.
+            self.touch();
+            let walked = self.walk_stride(&segment, &mut walk);
+            match walked.and_then(|markers| self.rebuild_unless_listed(&segment, &markers)) {
+                // Damage stops only the readers that reach it.
+                Ok(()) | Err(ReadError::Damaged { .. }) => {}
+                Err(error) => return Err(error),
+            }
+
+            if walk.next == from && self.has_segment(&segment) {
+                let after_hole = segment.hole_ahead_of(from).map(|hole| hole.offsets.end);
+                walk.next = after_hole.filter(|end| *end > from).unwrap_or_else(|| segment.end_offset());
+            }
+        }
+        Ok(walk.decided_end())
+    }
+
+    /// The segment with `offset`. `None` if the aborted transactions from there on are all confirmed.
+    fn segment_to_walk(&self, offset: i64) -> Result<Option<Arc<Segment>>, ReadError> {
+        let segments = self.segments().ok_or_else(|| self.why_closed())?;
+        let first = segments.partition_point(|segment| segment.end_offset() <= offset);
+
+        let ahead = segments.get(first..).unwrap_or_default();
+        let is_unconfirmed = ahead.iter().any(|segment| segment.aborts_unconfirmed_before() > offset);
+        Ok(if is_unconfirmed { ahead.first().cloned() } else { None })
+    }
+
+    /// Continues a walk for [`STRIDE_BYTES`], or for one batch if that is larger. Returns the offsets of the markers that abort its records.
+    fn walk_stride(&self, segment: &Arc<Segment>, walk: &mut Walk) -> Result<Vec<i64>, ReadError> {
+        let mut markers = Vec::new();
+        let Some((map, position)) = self.retry(|| self.map_stride(segment, walk.next))? else {
+            return Ok(markers);
+        };
+
+        let options =
+            ScanOptions { end_offset: segment.end_offset(), ..ScanOptions::known(segment.base_offset()) };
+        let scanned = scan_from(&map, position, options, |header, batch| {
+            if walk.add(header, batch) {
+                markers.push(header.last_offset());
+            }
+        });
+        scanned.map_err(|error| self.read_failed(segment, error))?;
+        Ok(markers)
+    }
+
+    /// Maps a segment up to the end of the stride that begins with the offset `from`, and finds the position of that offset. `None` if the
+    /// segment has no such batch, or has left the log.
+    fn map_stride(&self, segment: &Arc<Segment>, from: i64) -> Result<Option<(Map, u32)>, BlockingIo> {
+        let size = segment.size_bytes();
+        if size == 0 || !self.has_segment(segment) {
+            return Ok(None);
+        }
+
+        let map = segment.map(size, self.config_ref().segment_bytes)?;
+        let position = segment.position_of(&map, from)?;
+        if position >= size {
+            return Ok(None);
+        }
+
+        let first = segment.header_at(&map, position, size)?;
+        let end = position.saturating_add(STRIDE_BYTES).min(size).max(next_position(position, &first));
+        Ok(Some((map.first(end as usize), position)))
+    }
+
+    /// Rebuilds the aborted transactions of a segment if they lack one of the abort `markers`.
+    fn rebuild_unless_listed(&self, segment: &Arc<Segment>, markers: &[i64]) -> Result<(), ReadError> {
+        if markers.is_empty() || segment.aborts_unconfirmed_before() == 0 || segment.are_aborted_lost() {
+            return Ok(());
+        }
+
+        let has_all = |listed: &[AbortedTransaction]| {
+            markers.iter().all(|marker| listed.binary_search_by_key(marker, |one| one.last_offset).is_ok())
+        };
+        let must_rebuild = self.retry(|| match segment.with_aborted(has_all) {
+            _ if !self.has_segment(segment) => Ok(false),
+            Some(has_all) => Ok(!has_all),
+            None => Err(BlockingIo::Segment(Arc::clone(segment))),
+        })?;
+        if !must_rebuild {
+            return Ok(());
+        }
+
+        self.load(segment, || rebuild_aborted(self, &self.segments().unwrap_or_default(), segment))
+    }
+}

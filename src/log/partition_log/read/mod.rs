@@ -1,0 +1,342 @@
+//! Reads slices of mapped segments, located by cursor or by index. The calling thread never waits for a disk.
+//!
+//! For a reader that is behind, `ahead.rs` loads and checks the records, and `may_send_from_file` chooses how they are sent.
+
+mod ahead;
+pub(crate) mod by_timestamp;
+mod missing_aborts;
+pub(super) mod read_committed;
+mod segment_files;
+mod uncommitted;
+
+use std::io::ErrorKind;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use ketcd_base::sys::{FilesOfSlices, Map, MappedFile};
+use ketcd_base::types::{MaybeFuture, Offset};
+use smallvec::SmallVec;
+
+use self::uncommitted::UncommittedRead;
+use super::Log;
+use crate::background::io_threads::Work;
+use crate::error::{ReadError, Unusable};
+use crate::format::offset;
+use crate::segment::scan::next_position;
+use crate::segment::{BlockingIo, Segment};
+
+/// Attempts of a read that must first open segments or load pages.
+const ATTEMPTS: usize = 64;
+/// Fewer bytes are cheaper to copy together with the rest of a response than to send with a call of their own.
+const SENDFILE_BYTES_MIN: usize = 64 << 10;
+
+/// What to read.
+#[derive(Debug, Clone, Copy)]
+pub struct ReadOptions {
+    /// Maximum number of bytes.
+    pub max_bytes: usize,
+    /// Return one whole batch even if it is larger than `max_bytes`.
+    pub min_one_batch: bool,
+    /// Only batches that end at or before this offset: high watermark, last stable offset or log end.
+    pub end: Offset,
+    /// The end of this reader's last read. Saves the index lookup; ignored if its offset is not the requested one.
+    pub cursor: Option<ReadCursor>,
+}
+
+/// A position in a log that a reader keeps between reads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ReadCursor {
+    segment: i64,
+    /// A cleaned segment has the base offset of the segment that it replaces, but other positions.
+    id: u32,
+    position: u32,
+    offset: i64,
+}
+
+impl ReadCursor {
+    /// A cursor outside of all segments, which only knows its offset.
+    pub const fn at(offset: Offset) -> Self {
+        Self { segment: -1, id: 0, position: 0, offset: offset.get() }
+    }
+
+    /// The offset of the next read.
+    pub fn offset(&self) -> Offset {
+        offset(self.offset)
+    }
+
+    /// The index of its segment, unless that is gone or replaced.
+    fn segment_in(&self, segments: &[Arc<Segment>]) -> Option<usize> {
+        let at = segments.binary_search_by_key(&self.segment, |segment| segment.base_offset()).ok()?;
+        (segments.get(at)?.id() == self.id).then_some(at)
+    }
+}
+
+/// The result of a read: whole batches, in order.
+#[derive(Debug, Clone, Default)]
+pub struct Read {
+    /// Slices of mapped segments. They keep the segments mapped, and never change (rule S3).
+    pub chunks: SmallVec<[Bytes; 2]>,
+    /// The files of those `chunks` that may be sent with `sendfile`.
+    pub files: FilesOfSlices,
+    /// Total size of `chunks`.
+    pub size_bytes: usize,
+    /// The start of the next read. `None` if it is unknown, or if nothing was read and there was no cursor.
+    pub cursor: Option<ReadCursor>,
+}
+
+impl Log {
+    /// Reads batches, starting with the one that contains `from`. Records before `from` in that batch are included: the client skips them,
+    /// as with Kafka.
+    ///
+    /// Empty if `from` is at `options.end`, or the first batch is larger than `max_bytes` and `min_one_batch` is not set.
+    /// # Cost
+    /// No copy. With a cursor there is no search; without one, two binary searches and a scan of about `index.interval.bytes`. A storage
+    /// thread first loads pages that are not in memory.
+    pub fn read(
+        self: &Arc<Self>,
+        from: Offset,
+        options: ReadOptions,
+    ) -> MaybeFuture<Result<Read, ReadError>> {
+        let uncommitted = UncommittedRead::begin(self, options.end);
+        let attempt = move |log: &Self| {
+            let mut read = log.read_now(from.get(), &options)?;
+            if let Some(uncommitted) = &uncommitted {
+                uncommitted.extend_to(&mut read);
+            }
+            Ok(read)
+        };
+
+        match attempt(self) {
+            Ok(read) => MaybeFuture::Ready(Ok(read)),
+            Err(BlockingIo::Failed(error)) => MaybeFuture::Ready(Err(error)),
+            Err(_) => self.when_open(Work::Read, move |log| log.retry(|| attempt(log))),
+        }
+    }
+
+    /// Whether [`Log::read`] would wait for a storage thread. It queues nothing.
+    pub fn read_needs_disk(&self, from: Offset, options: &ReadOptions) -> bool {
+        !matches!(self.read_now(from.get(), options), Ok(_) | Err(BlockingIo::Failed(_)))
+    }
+
+    /// Whether a read from `from` to `end` would succeed without records, if the log's directory is online. This costs much less than that
+    /// read, and does not count as a use of the log.
+    #[inline]
+    pub fn is_empty_read(&self, from: Offset, end: Offset) -> bool {
+        from == end
+            && (self.log_start_offset()..=self.log_end_offset()).contains(&from)
+            && self.is_recovered()
+    }
+
+    /// Repeats `step` until it has all that it needs. Waits for the disk.
+    pub(crate) fn retry<T>(&self, mut step: impl FnMut() -> Result<T, BlockingIo>) -> Result<T, ReadError> {
+        for _ in 0..ATTEMPTS {
+            match step() {
+                Ok(value) => return Ok(value),
+                Err(need) => self.provide(need)?,
+            }
+        }
+        // The system evicts pages as fast as they are loaded.
+        Err(ReadError::Unusable(Unusable::Io(Arc::new(ErrorKind::OutOfMemory.into()))))
+    }
+
+    /// Does what a read needs before its next attempt. Blocks on the disk.
+    pub(crate) fn provide(&self, need: BlockingIo) -> Result<(), ReadError> {
+        match need {
+            BlockingIo::Failed(error) => Err(error),
+            BlockingIo::Open => Err(self.why_closed().into()),
+            BlockingIo::Segment(segment) => self.load(&segment, || self.open_segment(&segment)),
+            BlockingIo::Index(segment, kind, needed) => {
+                self.load(&segment, || self.load_index(&segment, kind, needed))
+            }
+            BlockingIo::Check(segment, range) => match self.check(&segment, range) {
+                // The segment keeps the position of the damage: the next attempt reads up to it.
+                Err(ReadError::Damaged { .. }) => Ok(()),
+                checked => checked,
+            },
+            BlockingIo::Pages(segment, range) => {
+                let Some(map) = self.map_again(&segment, range.end)? else { return Ok(()) };
+                segment.forget_checks_if_evicted(&map, range.clone());
+                let log_dir = self.log_dir();
+                let _call = log_dir.volume.pending().begin("read");
+                map.populate(range.start as usize..range.end as usize)
+                    .map_err(|error| self.read_failed(&segment, error))
+            }
+        }
+    }
+
+    /// The map of a segment that housekeeping may have unmapped since the caller used it. `None` if the segment is gone.
+    pub(super) fn map_again(
+        &self,
+        segment: &Arc<Segment>,
+        length: u32,
+    ) -> Result<Option<Arc<Map>>, ReadError> {
+        if let Err(need) = segment.map(length, length) {
+            self.provide(need)?;
+        }
+        Ok(segment.map(length, length).ok())
+    }
+
+    fn read_now(&self, from: i64, options: &ReadOptions) -> Result<Read, BlockingIo> {
+        self.dir_for_read().map_err(|error| BlockingIo::Failed(error.into()))?;
+        if !self.is_recovered() {
+            return Err(BlockingIo::Open);
+        }
+
+        let start = self.log_start_offset();
+        let log_end = self.log_end_offset();
+        if from < start.get() || from > log_end.get() {
+            let error = ReadError::OffsetOutOfRange { offset: from, start, end: log_end };
+            return Err(BlockingIo::Failed(error));
+        }
+
+        let end = options.end.get().min(log_end.get());
+        if from >= end {
+            return Ok(Read { cursor: options.cursor, ..Read::default() });
+        }
+
+        let segments = self.segments_ref();
+        let segments = segments.as_ref().ok_or(BlockingIo::Open)?;
+        let cursor = options.cursor.filter(|cursor| cursor.offset == from);
+        let resumed = cursor.and_then(|cursor| Some((cursor.segment_in(segments)?, Some(cursor.position))));
+        let (mut at, mut position) = resumed.unwrap_or_else(|| (segment_of(segments, from), None));
+
+        let mut read = Read { cursor: options.cursor, ..Read::default() };
+        while let Some(segment) = segments.get(at) {
+            let is_last = at + 1 == segments.len();
+            match self.read_segment(segment, position, from, end, options, &mut read) {
+                Ok(ReadOn::More) if !is_last => {
+                    at += 1;
+                    position = Some(0);
+                }
+                Ok(_) => break,
+                // Return the batches that are available instead of waiting for more.
+                Err(_) if read.size_bytes > 0 => break,
+                // A batch header is unreadable: check the whole segment once.
+                Err(BlockingIo::Failed(ReadError::Damaged { position, .. }))
+                    if !segment.has_hole_at(position) =>
+                {
+                    return Err(BlockingIo::Check(Arc::clone(segment), 0..segment.size_bytes()));
+                }
+                Err(need) => return Err(need),
+            }
+        }
+        Ok(read)
+    }
+
+    /// Adds the batches of one segment, starting at `position`, or at the batch that contains `from`.
+    fn read_segment(
+        &self,
+        segment: &Arc<Segment>,
+        position: Option<u32>,
+        from: i64,
+        end: i64,
+        options: &ReadOptions,
+        read: &mut Read,
+    ) -> Result<ReadOn, BlockingIo> {
+        // ORDER: a truncation lowers the end before it replaces the file, so this file has everything before the end.
+        let file = segment.sendable_file();
+        let (end_offset, end_position) = segment.tail();
+
+        let hole = segment.hole_ahead_of(from);
+        if let Some(hole) = &hole
+            && position.map_or(from >= hole.offsets.start, |position| position >= hole.bytes.start)
+        {
+            return Err(BlockingIo::Failed(hole.error()));
+        }
+        if end_position == 0 {
+            return Ok(ReadOn::More);
+        }
+
+        let map = segment.map(end_position, self.config_ref().segment_bytes)?;
+        let position = match position {
+            Some(position) if position <= end_position => position,
+            _ => segment.position_with(&map, from, self.config_ref().cleanup_compact)?,
+        };
+
+        // `bound` is the position of `end`; `limit` below is the position of `max_bytes`.
+        let bound = if end >= end_offset { end_position } else { segment.position_of(&map, end)? };
+        let (bound, end) = match &hole {
+            Some(hole) if hole.bytes.start <= bound => (hole.bytes.start, hole.offsets.start),
+            _ => (bound, end),
+        };
+
+        let left = options.max_bytes.saturating_sub(read.size_bytes);
+        let limit = u32::try_from((position as usize).saturating_add(left)).unwrap_or(u32::MAX);
+        // Before the search for a boundary, which begins at the limit: Linux reads large pieces only if pages are used in their order.
+        let probed = bound.min(limit);
+        segment.probe(&map, position..probed)?;
+        let (mut cut, mut next_offset) = if bound <= limit {
+            (
+                bound.max(position),
+                (bound == end_position && hole.is_none()).then_some(end_offset).or(Some(end)),
+            )
+        } else {
+            segment.boundary_before(&map, position, limit)?
+        };
+
+        if cut == position && bound > position && read.size_bytes == 0 && options.min_one_batch {
+            let header = segment.header_at(&map, position, end_position)?;
+            cut = next_position(position, &header);
+            next_offset = Some(header.next_offset());
+        }
+
+        if cut > position {
+            segment.probe(&map, probed.max(position)..cut)?;
+            if let Some(unchecked) = segment.unchecked(position..cut) {
+                return Err(BlockingIo::Check(Arc::clone(segment), unchecked));
+            }
+            if segment.hole_ahead_of(from) != hole {
+                // Another thread has just judged the segment, which counts as checked since.
+                return Err(BlockingIo::Check(Arc::clone(segment), position..cut));
+            }
+            let chunk = map
+                .slice(position as usize..cut as usize)
+                .ok_or_else(|| BlockingIo::Segment(Arc::clone(segment)))?;
+            if let Some(file) = file
+                && self.may_send_from_file(segment, position..cut, next_offset)
+            {
+                read.files.add(&chunk, MappedFile { file, map: Map::clone(&map) });
+            } else {
+                // These pages are read anyway, whereas `sendfile` maps none.
+                let until = next_offset.unwrap_or(end_offset).min(end_offset);
+                segment.check_offsets(&chunk, position, from..until, || self.may_have_gaps())?;
+            }
+            read.size_bytes += chunk.len();
+            read.chunks.push(chunk);
+            read.cursor = next_offset.map(|offset| ReadCursor {
+                segment: segment.base_offset(),
+                id: segment.id(),
+                position: cut,
+                offset,
+            });
+        }
+
+        let wants_more =
+            hole.is_none() && cut == end_position && end > end_offset && read.size_bytes < options.max_bytes;
+        Ok(if wants_more { ReadOn::More } else { ReadOn::Done })
+    }
+
+    /// Whether the checked batches in `range`, which end at `next_offset`, are sent with `sendfile` instead of from the map. Only committed
+    /// records are never overwritten. A socket keeps their pages even if this process is killed, so the next one must know that they are
+    /// committed. The map is as cheap for readers at the end of the log, which share its pages.
+    fn may_send_from_file(&self, segment: &Segment, range: Range<u32>, next_offset: Option<i64>) -> bool {
+        let committed =
+            self.high_watermark().get().min(segment.stored_high_watermark.load(Ordering::Relaxed));
+        range.len() >= SENDFILE_BYTES_MIN
+            && !segment.is_near_end(range.start)
+            && next_offset.is_some_and(|next| next <= committed)
+    }
+}
+
+/// Whether the read continues in the next segment.
+enum ReadOn {
+    More,
+    Done,
+}
+
+/// Index of the segment that contains `offset`.
+pub(super) fn segment_of(segments: &[Arc<Segment>], offset: i64) -> usize {
+    segments.partition_point(|segment| segment.base_offset() <= offset).saturating_sub(1)
+}

@@ -1,0 +1,123 @@
+//! Opens the files of segments for readers. One that is missing, cut or unreadable is a hole. Waits for the disk.
+
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+
+use ketcd_base::sys::DataFile;
+use ketcd_base::types::MaybeFuture;
+
+use crate::background::io_threads::Work;
+use crate::error::ReadError;
+use crate::format::file_names::SegmentFile;
+use crate::partition_log::Log;
+use crate::partition_log::recovery::replay::load_aborted;
+use crate::segment::Segment;
+use crate::segment::holes::{Hole, HoleKind};
+use crate::segment::index::NotLoaded;
+
+impl Log {
+    /// Lets `open` use the files of a segment while they keep their names.
+    pub(super) fn load(
+        &self,
+        segment: &Arc<Segment>,
+        open: impl FnOnce() -> io::Result<()>,
+    ) -> Result<(), ReadError> {
+        let no_swap = self.hold_file_names();
+        let opened = if segment.is_replaced() { Err(ErrorKind::NotFound.into()) } else { open() };
+        drop(no_swap);
+
+        let Err(error) = opened else { return Ok(()) };
+        match error.kind() {
+            // It was deleted meanwhile: the next attempt sees the new segments.
+            ErrorKind::NotFound if !self.has_segment(segment) => Ok(()),
+            ErrorKind::NotFound => {
+                if !segment.has_holes() {
+                    self.note_all_missing_files(&error);
+                }
+                Err(self.note_bad_file(segment, HoleKind::MissingFile, &error))
+            }
+            ErrorKind::InvalidData => Err(self.note_bad_file(segment, HoleKind::UnreadableFile, &error)),
+            _ => Err(self.log_dir().write_error("open of a segment", error).into()),
+        }
+    }
+
+    /// Maps a sealed segment and its offset index.
+    pub(super) fn open_segment(&self, segment: &Arc<Segment>) -> io::Result<()> {
+        let map = self.open_records(segment)?.map(segment.size_bytes() as usize)?;
+        if segment.with_aborted(|_| ()).is_none() && !segment.are_aborted_lost() {
+            load_aborted(self, &self.segments().unwrap_or_default(), segment)?;
+        }
+
+        segment.set_map(map);
+        self.load_index(segment, SegmentFile::Index, NotLoaded(0))
+    }
+
+    fn open_records(&self, segment: &Segment) -> io::Result<DataFile> {
+        let path = SegmentFile::Log.path(&self.directory(), segment.base_offset());
+        let size_before = segment.size_bytes();
+        let file = self.log_dir().volume.open_file(&path).map_err(|error| match error.kind() {
+            ErrorKind::PermissionDenied => io::Error::new(ErrorKind::InvalidData, error),
+            _ => error,
+        })?;
+
+        // An append or a truncation may change the segment meanwhile.
+        if file.size()? < u64::from(size_before.min(segment.size_bytes())) {
+            return Err(io::Error::new(ErrorKind::InvalidData, "a segment is shorter than it was"));
+        }
+        Ok(file)
+    }
+
+    /// Handles the failure to load mapped pages. The disk has failed, unless the file was cut.
+    pub(crate) fn read_failed(&self, segment: &Arc<Segment>, error: io::Error) -> ReadError {
+        match self.load(segment, || self.open_records(segment).map(drop)) {
+            Err(cut @ ReadError::Damaged { .. }) => cut,
+            _ => self.log_dir().fail_unless_temporary("read", error).into(),
+        }
+    }
+
+    /// Checks all sealed segments, because an operator who deletes one segment file usually deletes several.
+    fn note_all_missing_files(&self, error: &io::Error) {
+        let _no_swap = self.hold_file_names();
+        let segments = self.segments().unwrap_or_default();
+        // ORDER: the first one last, because the log may then begin after all that are known.
+        for segment in segments.iter().rev().skip(1).filter(|segment| !segment.has_holes()) {
+            let is_missing =
+                self.open_records(segment).is_err_and(|error| error.kind() == ErrorKind::NotFound);
+            if is_missing && self.has_segment(segment) {
+                self.note_bad_file(segment, HoleKind::MissingFile, error);
+            }
+        }
+    }
+
+    fn note_bad_file(&self, segment: &Segment, kind: HoleKind, error: &io::Error) -> ReadError {
+        let base = segment.base_offset();
+        let reason = format!("{}: {error}", SegmentFile::Log.name(base));
+        let hole = Hole {
+            segment: base,
+            bytes: 0..segment.size_bytes(),
+            offsets: base..segment.end_offset(),
+            kind,
+            reason,
+        };
+        self.note_holes(segment, vec![hole.clone()]);
+        hole.error()
+    }
+
+    /// Judges the files again that could not be opened and now can, for example with another owner.
+    pub fn retry_bad_files(self: &Arc<Self>) -> MaybeFuture<Result<(), ReadError>> {
+        self.when_open(Work::Read, |log| {
+            let is_of_file =
+                |hole: &Hole| matches!(hole.kind, HoleKind::MissingFile | HoleKind::UnreadableFile);
+            for segment in
+                log.segments().unwrap_or_default().iter().filter(|segment| segment.size_bytes() > 0)
+            {
+                if segment.holes().iter().any(is_of_file)
+                    && log.load(segment, || log.open_segment(segment)).is_ok()
+                {
+                    log.check(segment, 0..segment.size_bytes())?;
+                }
+            }
+            Ok(())
+        })
+    }
+}

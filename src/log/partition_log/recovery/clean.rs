@@ -1,0 +1,110 @@
+//! Opens a log that was closed cleanly, without reading its records.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use ketcd_base::info;
+use ketcd_base::sys::Map;
+
+use super::open::{Opened, writer_after};
+use super::replay::load_producers;
+use super::sealed::sealed_before;
+use crate::format::file_names::SegmentFile;
+use crate::format::index::{FileSum, IndexSums, OffsetEntry, TimeEntry};
+use crate::log_dir::on_disk::read_epochs;
+use crate::partition_log::Log;
+use crate::partition_log::list_file::read_header;
+use crate::segment::Segment;
+use crate::segment::end::SegmentEnd;
+use crate::segment::listing::Listing;
+use crate::segment::scan::{Scan, ScanOptions, index_of, scan_from};
+
+/// Opens a log whose active segment begins at `base` and ends at `position`. `None` if its files have changed since.
+pub(super) fn open_clean(log: &Arc<Log>, base: i64, position: u32) -> io::Result<Option<Opened>> {
+    let directory = log.directory();
+    let volume = &log.log_dir().volume;
+    let Some(listing) = Listing::read(volume, &directory)? else { return Ok(None) };
+    if listing.bases.last() != Some(&base) {
+        return Ok(None);
+    }
+
+    let file = volume.open_to_change(&SegmentFile::Log.path(&directory, base))?;
+    let first = read_header(&file, 0)?;
+    let begins_right = position == 0 || first.is_some_and(|header| header.base_offset >= base);
+    if file.size()? != u64::from(position) || !begins_right {
+        return Ok(None);
+    }
+
+    let rows = log.read_rows()?;
+    // The row stays if only the last batch differs: it is the evidence of that damage.
+    let row = match rows.at(base, position) {
+        Some(row) if log.has_indexes_of(row)? => Some(row),
+        _ => None,
+    };
+    let listed = row.map_or(0, |row| row.end.position);
+    log.retain_rows(|row| (row.end.base_offset, row.end.position) <= (base, listed))?;
+
+    let active = Segment::sealed(base, position, log.log_end_offset().get());
+    let mut found = match row {
+        Some(row) => Scan::at(row),
+        None => end_without_row(log, &active, &file.map(position as usize)?)?,
+    };
+    found.end.offset = log.log_end_offset().get();
+    found.end.first_timestamp = first.map(|header| header.max_timestamp);
+
+    // The epochs of a log without new records are stored only with the log ends.
+    if read_epochs(volume, &directory)?.unwrap_or_default() != log.epoch_entries() {
+        log.epochs.is_dirty.store(true, Ordering::Release);
+    }
+
+    let segments = sealed_before(log, &rows, &listing.bases, listing.bases.len() - 1)?;
+    let mut writer = writer_after(log, Arc::new(file), found, position);
+    writer.producers = load_producers(log, &listing, &rows, &segments, &writer)?;
+
+    let mut opened = Opened { writer, segments, has_row: listed == position };
+    if opened.is_at_point(log) {
+        opened.writer.note_unchanged();
+    }
+    Ok(Some(opened))
+}
+
+/// Takes the end of the active segment from its index files, or from its batches if these are missing or damaged.
+fn end_without_row(log: &Log, active: &Segment, map: &Map) -> io::Result<Scan> {
+    let base = active.base_offset();
+    let mut found = match log.read_index(active)?.zip(log.read_index(active)?) {
+        Some((offsets, times)) => end_of_indexes(base, map, &offsets, &times)?,
+        None => index_of(map, base, active.size_bytes(), log.config_ref().index_interval_bytes)?,
+    };
+    // A few large batches need no index entries: then nothing was lost.
+    if !found.index.is_empty() {
+        info!(partition = %log.partition(), segment = base, "the index of a segment is rebuilt");
+    }
+
+    if (found.end.offset, found.end.position) != active.tail() {
+        // A batch is damaged, which its readers will find.
+        found.end.position = active.size_bytes();
+        found.end.last_batch = None;
+        found.end.header_sum = None;
+    }
+    Ok(found)
+}
+
+fn end_of_indexes(base: i64, map: &Map, offsets: &[OffsetEntry], times: &[TimeEntry]) -> io::Result<Scan> {
+    let last_entry = offsets.last().map_or(0, |entry| entry.position);
+    let rest = scan_from(map, last_entry, ScanOptions::known(base), |_, _| {})?;
+
+    let largest = times.last().map(|entry| (entry.timestamp, base + i64::from(entry.relative_offset)));
+    let end = SegmentEnd {
+        // A power failure may have cut the time index.
+        largest: largest
+            .filter(|(timestamp, _)| *timestamp >= rest.end.largest.0)
+            .unwrap_or(rest.end.largest),
+        last_time_entry: largest.map_or(-1, |(timestamp, _)| timestamp),
+        index_entries: u32::try_from(offsets.len()).unwrap_or(u32::MAX),
+        time_entries: u32::try_from(times.len()).unwrap_or(u32::MAX),
+        ..rest.end
+    };
+    let stored = IndexSums { offsets: FileSum::of_entries(offsets), times: FileSum::of_entries(times) };
+    Ok(Scan { end, stored, ..rest })
+}

@@ -1,0 +1,187 @@
+//! A log in which recovery has found a hole (rules S7, S9).
+//!
+//! Such a log is not served, and its files stay unchanged, until its owner has made sure that no other replica truncates to it
+//! ([`Log::accept_damage`]).
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use ketcd_base::types::{LeaderEpoch, MaybeFuture, Offset};
+
+use super::open;
+use crate::background::io_threads::Work;
+use crate::error::{AppendError, Unusable};
+use crate::format::empty::empty_batches;
+use crate::format::file_names::SegmentFile;
+use crate::format::offset;
+use crate::partition_log::Log;
+use crate::partition_log::list_file::read_header;
+use crate::partition_log::writer_queue::{Closed, WriterState};
+use crate::segment::holes::{Hole, HoleKind};
+use crate::segment::judge::{Evidence, LastWrite};
+use crate::segment::list::Rows;
+
+/// The offsets that [`Log::accept_damage`] left out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Missing {
+    /// The log's new end: the first offset without its record.
+    pub from: Offset,
+    /// The end of the records that were in the log.
+    pub to: Offset,
+}
+
+impl Missing {
+    /// Whether no record is known to be missing.
+    pub const fn is_empty(&self) -> bool {
+        self.to.get() <= self.from.get()
+    }
+}
+
+impl Log {
+    /// Recovers a log that is [`Unusable::EndMissing`] or [`Unusable::Corrupt`] up to its first bad batch, and drops the rest. Only for a
+    /// log whose missing records are on another replica, or on none.
+    ///
+    /// `skip_to`: for the only replica. The missing offsets, at least up to `skip_to`, are not reused: an empty batch covers them.
+    ///
+    /// Returns the missing offsets; `None` if the log was not damaged.
+    pub fn accept_damage(
+        self: &Arc<Self>,
+        skip_to: Option<Offset>,
+    ) -> MaybeFuture<Result<Option<Missing>, Unusable>> {
+        self.submit_as(Work::Rewrite, move |log, state| {
+            let known = match state {
+                WriterState::Damaged(error) => match **error {
+                    Unusable::EndMissing { known, .. } => log.known_end().max(known.get()),
+                    _ => log.known_end(),
+                },
+                _ => return log.writer(state).map(|_| None),
+            };
+            // The log may have had readers before the damage was found.
+            let writer = open::open(log, &Closed::Unfinished, true)?;
+            let end = writer.end.offset;
+            log.opened(state, writer);
+            let to = known.max(end).max(skip_to.unwrap_or_default().get());
+            if skip_to.is_some()
+                && let Err(error) = log.skip(state, end, to)
+            {
+                // The next attempt must skip the same offsets.
+                log.close_unfinished(state);
+                let missing = Unusable::EndMissing { end: offset(end), known: offset(to) };
+                *state = WriterState::Damaged(Box::new(missing));
+                return Err(error);
+            }
+            Ok(Some(Missing { from: offset(end), to: offset(to) }))
+        })
+    }
+
+    /// Skips the offsets before `to` again, in `epoch`, after the log was restarted.
+    pub fn skip_to(self: &Arc<Self>, to: Offset, epoch: LeaderEpoch) -> MaybeFuture<Result<(), Unusable>> {
+        self.submit_as(Work::Rewrite, move |log, state| {
+            let end = log.writer(state)?.end.offset;
+            log.begin_epoch(epoch);
+            log.skip(state, end, to.get())
+        })
+    }
+
+    /// Appends empty batches so that the next record gets the offset `to`.
+    fn skip(self: &Arc<Self>, state: &mut WriterState, from: i64, to: i64) -> Result<(), Unusable> {
+        let epoch = self.latest_epoch().unwrap_or(LeaderEpoch(0));
+        for empty in empty_batches(from..to, epoch.get()) {
+            self.append_here(state, empty, epoch).map_err(|error| match error {
+                AppendError::Unusable(unusable) => unusable,
+                other => Unusable::Io(Arc::new(io::Error::other(other.to_string()))),
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Marks a log without files as [`Unusable::EndMissing`]: it had files. Returns false if it has some.
+    pub(crate) fn misses_files(&self) -> bool {
+        let mut queue = self.writes.queue.lock();
+        let is_new = matches!(queue.state, WriterState::Closed(Closed::New));
+        if is_new {
+            self.recovered.store(false, Ordering::Release);
+            let start = self.log_start_offset();
+            queue.state = WriterState::Damaged(Box::new(Unusable::EndMissing { end: start, known: start }));
+        }
+        is_new
+    }
+
+    /// Whether the log has no files yet.
+    pub(crate) fn is_new(&self) -> bool {
+        matches!(self.writes.queue.lock().state, WriterState::Closed(Closed::New))
+    }
+
+    /// Why the log is not served, if records are missing or damaged.
+    pub fn damage(&self) -> Option<Unusable> {
+        match &self.writes.queue.lock().state {
+            WriterState::Damaged(error) => Some(Unusable::clone(error)),
+            _ => None,
+        }
+    }
+
+    /// The end of the records that were committed or synced.
+    fn known_end(&self) -> i64 {
+        self.high_watermark().max(self.recovery_point()).get()
+    }
+
+    /// Lowers the ends of the synced and the committed records, before records are removed. If the removal is interrupted, they do not
+    /// count as lost.
+    pub(crate) fn lower_known_end(&self, synced: i64, committed: i64) {
+        self.recovery_point.fetch_min(synced, Ordering::AcqRel);
+        self.high_watermark.fetch_min(committed, Ordering::AcqRel);
+        self.activate();
+    }
+
+    /// Fails if the log ends at `end`, before records that it had. Records before the log start offset do not count.
+    pub(super) fn check_end(&self, end: i64) -> Result<(), Unusable> {
+        let end = end.max(self.log_start_offset().get());
+        let known = self.known_end();
+        if end < known {
+            return Err(Unusable::EndMissing { end: offset(end), known: offset(known) });
+        }
+        Ok(())
+    }
+
+    /// What the segments after the recovery point are judged against. `rows` are those that count.
+    pub(super) fn evidence_after_crash<'a>(&self, rows: &'a Rows) -> Evidence<'a> {
+        let verify_from = self.recovery_point().get();
+        if self.log_dir().lost.pages {
+            Evidence {
+                known_end: verify_from,
+                last_write: LastWrite::PowerFailed,
+                verify_from,
+                ..self.evidence(rows)
+            }
+        } else {
+            Evidence {
+                known_end: self.known_end(),
+                last_write: LastWrite::Killed,
+                verify_from,
+                ..self.evidence(rows)
+            }
+        }
+    }
+
+    /// The error for a log with this `hole` in a file of `size` bytes, which the segments at `later` follow.
+    pub(super) fn error_of(&self, hole: Hole, size: u64, later: &[i64]) -> io::Result<Unusable> {
+        let is_before_records = u64::from(hole.bytes.end) < size || hole.kind == HoleKind::LeaderEpoch;
+        if is_before_records || self.has_batches(later)? {
+            return Ok(Unusable::Corrupt(Box::new(hole)));
+        }
+
+        let end = offset(hole.offsets.start).max(self.log_start_offset());
+        Ok(Unusable::EndMissing { end, known: offset(hole.offsets.end.max(self.known_end())) })
+    }
+
+    fn has_batches(&self, bases: &[i64]) -> io::Result<bool> {
+        for base in bases {
+            let file = self.log_dir().volume.open_file(&SegmentFile::Log.path(&self.directory(), *base))?;
+            if read_header(&file, 0)?.is_some_and(|header| header.base_offset >= *base) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}

@@ -1,0 +1,96 @@
+//! Finds the holes of a log whose files are not open.
+
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+use ketcd_base::sys::Volume;
+use ketcd_base::types::TopicPartition;
+
+use crate::log_dir::offset_checkpoints::{Checkpoint, OffsetCheckpoints};
+use crate::log_dir::on_disk::read_list;
+use crate::segment::holes::{Hole, HoleKind};
+use crate::segment::judge::{Evidence, LastWrite, judge, judge_border};
+use crate::segment::list::Rows;
+use crate::segment::listing::Listing;
+use crate::segment::scan::{Scan, map_segment};
+
+/// Finds the holes of the log in the directory `partition` of a log directory. Reads the whole log. With `allows_gaps`, it counts as
+/// compacted.
+pub fn holes(volume: &Arc<Volume>, partition: &str, allows_gaps: bool) -> io::Result<Vec<Hole>> {
+    // ORDER: before the segments, which a running broker may extend during a dry run.
+    let checkpoints = OffsetCheckpoints::read(volume)?;
+    let rows = read_list(volume, partition)?.map(|(_, rows)| rows).unwrap_or_default();
+    let listing = Listing::read(volume, partition)?.unwrap_or_default();
+
+    let name = TopicPartition::from_directory_name(partition);
+    let checkpoint = |kind| checkpoints.find(kind, name.as_ref()?);
+    // The checkpoints do not know a copy of the directory.
+    let known_end = checkpoint(Checkpoint::RecoveryPoint).max(checkpoint(Checkpoint::HighWatermark));
+    // Until the broker has completed a swap, records that seem to be missing may be in the cleaned segment.
+    let is_known = known_end.is_some() && !listing.has_unfinished_swap();
+    let rows = if listing.has_unfinished_swap() { Rows::default() } else { rows };
+    let is_compacted = checkpoint(Checkpoint::Cleaner).is_some() || rows.notes.allow_gaps();
+
+    let log_start = if is_known && checkpoints.log_starts_are_certain() {
+        let recorded = checkpoint(Checkpoint::LogStart).unwrap_or_default();
+        listing.log_start(volume, partition, &rows, recorded, is_compacted)?
+    } else {
+        listing.bases.first().copied().unwrap_or_default()
+    };
+
+    let evidence = Evidence {
+        rows: &rows,
+        log_start,
+        known_end: known_end.unwrap_or_default(),
+        gaps: allows_gaps || is_compacted || !is_known,
+        last_write: LastWrite::Killed,
+        verify_from: i64::MIN,
+        interval_bytes: u32::MAX,
+    };
+    holes_in(volume, partition, &listing.bases, evidence, |_| true)
+}
+
+/// Judges those of the segments at `bases` whose offsets are `chosen`. The `evidence` is that for the last one.
+pub(super) fn holes_in(
+    volume: &Arc<Volume>,
+    partition: &str,
+    bases: &[i64],
+    evidence: Evidence<'_>,
+    chosen: impl Fn(Range<i64>) -> bool,
+) -> io::Result<Vec<Hole>> {
+    let mut holes = Vec::new();
+    let before_first = evidence.log_start..bases.first().copied().unwrap_or_default();
+    if !before_first.is_empty() && chosen(before_first.clone()) {
+        holes.push(Hole::before_first_segment(before_first));
+    }
+
+    let of_sealed = Evidence { known_end: i64::MAX, last_write: LastWrite::Complete, ..evidence };
+    let mut previous = None;
+    for (at, &base) in bases.iter().enumerate() {
+        let next_base = bases.get(at + 1).copied();
+        let before = previous.take();
+        if !chosen(base..next_base.unwrap_or(i64::MAX)) {
+            continue;
+        }
+
+        // A clean close leaves a row at the end of the active segment.
+        let map = map_segment(volume, partition, base)?;
+        let closed = evidence.rows.last_within(base..i64::MAX).map(|row| row.end).filter(|end| {
+            (end.base_offset, end.position as usize) == (base, map.len()) && end.offset == evidence.known_end
+        });
+        let end = next_base.or(closed.map(|end| end.offset));
+        let verdict =
+            judge(&map, Scan::of_empty(base), end, if end.is_some() { of_sealed } else { evidence }, |_| {})?;
+
+        let is_in_order = verdict.holes.iter().all(|hole| hole.kind == HoleKind::Ambiguous);
+        let border = if is_in_order && let Some((map_before, end)) = before {
+            judge_border(&map_before, &end, &map, base)
+        } else {
+            None
+        };
+        previous = verdict.holes.is_empty().then_some((map, verdict.intact.end));
+        holes.extend(border.map_or(verdict.holes, Vec::from));
+    }
+    Ok(holes)
+}

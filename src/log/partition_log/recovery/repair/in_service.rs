@@ -1,0 +1,92 @@
+//! Repairs a log while its broker runs. Appends wait while the segments with holes are copied.
+
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+use ketcd_base::types::MaybeFuture;
+
+use super::holes::holes_in;
+use super::{Patch, apply, patches};
+use crate::background::io_threads::Work;
+use crate::error::Unusable;
+use crate::partition_log::Log;
+use crate::removal_reason::RemovalReason;
+use crate::segment::holes::Hole;
+use crate::segment::judge::{Evidence, LastWrite};
+use crate::segment::listing::Listing;
+
+impl Log {
+    /// Gives up the records in `holes`, as `ketcd log repair` does. Returns the patches; none if their segments have other holes too.
+    pub fn give_up(self: &Arc<Self>, holes: Vec<Hole>) -> MaybeFuture<Result<Vec<Patch>, Unusable>> {
+        self.submit_as(Work::Rewrite, move |log, state| {
+            let failed = |error| log.log_dir().write_error("repair", error);
+            log.writer(state)?;
+            log.write_epochs()?;
+            let patches = log.patches_for(&holes).map_err(failed)?;
+            if patches.is_empty() {
+                return Ok(patches);
+            }
+            for patch in &patches {
+                log.permit(RemovalReason::Damage, patch.hole.lost_offsets())?;
+            }
+
+            let segments = log.segments().unwrap_or_default();
+            let others = log.holes();
+            log.close_now(state)?;
+            let applied = {
+                // Readers must not open the new files with the positions of the old ones.
+                let _alone = log.swapping.write();
+                segments.iter().for_each(|segment| segment.set_replaced());
+                apply(&log.log_dir().volume, &log.directory(), &patches)
+            };
+
+            log.writer(state)?;
+            for hole in others {
+                drop(log.check_offsets(hole.segment..hole.segment + 1));
+            }
+            applied.map_err(failed)?;
+            Ok(patches)
+        })
+    }
+
+    fn patches_for(&self, holes: &[Hole]) -> io::Result<Vec<Patch>> {
+        let log_dir = self.log_dir();
+        let directory = self.directory();
+        let rows = self.read_rows()?;
+        let bases = Listing::read(&log_dir.volume, &directory)?.unwrap_or_default().bases;
+
+        // Zeros follow the batches of the active segment.
+        let known_end = self.log_end_offset().get();
+        let evidence = Evidence { known_end, last_write: LastWrite::Killed, ..self.evidence(&rows) };
+        let is_chosen = |offsets: Range<i64>| {
+            holes.iter().any(|hole| offsets.contains(&hole.segment) || offsets.contains(&hole.offsets.start))
+        };
+        let found = holes_in(&log_dir.volume, &directory, &bases, evidence, is_chosen)?;
+
+        let segments = self.segments().unwrap_or_default();
+        let segment_of = |hole: &Hole| segments.iter().find(|segment| segment.base_offset() == hole.segment);
+        let is_named =
+            |offset| holes.iter().any(|hole| (hole.offsets.start..=hole.offsets.end).contains(&offset));
+        let is_agreed = |new: &Hole| {
+            // The hole of a missing file includes the gap of compaction before it.
+            let follows_gap = new.bytes.is_empty()
+                && evidence.gaps
+                && segment_of(new).is_some_and(|it| is_named(it.end_offset()));
+            let has_named_start = follows_gap || is_named(new.offsets.start.max(evidence.log_start));
+            !new.is_ahead_of(evidence.log_start) || (has_named_start && is_named(new.offsets.end))
+        };
+
+        if let Some(other) = found.iter().find(|new| !is_agreed(new)) {
+            // Another replica may have these records.
+            if let Some(segment) = segment_of(other) {
+                self.note_holes(
+                    segment,
+                    found.iter().filter(|hole| hole.segment == other.segment).cloned().collect(),
+                );
+            }
+            return Ok(Vec::new());
+        }
+        patches(&log_dir.volume, &directory, &found)
+    }
+}

@@ -1,0 +1,300 @@
+//! Restores what is derived from the batches of a log: the state of its producers, and the indexes of aborted transactions (rule T10).
+//! Waits for the disk.
+//!
+//! A producer snapshot at an offset is written after the index files of the segments before it. So only batches after the newest snapshot
+//! are read.
+
+use std::collections::BTreeSet;
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+
+use ketcd_base::sys::files::small_file::if_present;
+use ketcd_base::types::Millis;
+use ketcd_base::warn;
+use ketcd_protocol::records::batch::BATCH_HEADER_BYTES;
+use ketcd_protocol::records::marker::EndMarker;
+
+use super::sealed::judge_end;
+use crate::format::file_names::SegmentFile;
+use crate::log_dir::gate;
+use crate::partition_log::Log;
+use crate::partition_log::kept_points::KeptPoints;
+use crate::partition_log::list_file::has_last_batch_of;
+use crate::partition_log::writer::Writer;
+use crate::producers::transactions::{self, AbortedTransaction, OngoingTransactions};
+use crate::producers::{Producers, snapshot};
+use crate::segment::Segment;
+use crate::segment::aborted::{Aborted, sum_of};
+use crate::segment::list::{Row, Rows};
+use crate::segment::listing::Listing;
+use crate::segment::scan::{ScanOptions, scan_from};
+
+/// The state at an offset of the log, while batches are read.
+struct Replay<'a> {
+    producers: Producers,
+    undecided: OngoingTransactions,
+    /// They have the positions of snapshots.
+    rows: &'a Rows,
+    now: Millis,
+}
+
+impl<'a> Replay<'a> {
+    fn new(log: &Log, rows: &'a Rows, producers: Producers) -> Self {
+        let open = producers.iter().filter_map(|(_, state)| state.transaction_start);
+        let now = log.log_dir().clock.latest_ms();
+        Self { undecided: OngoingTransactions::new(open), producers, rows, now }
+    }
+
+    /// Sets the aborted transactions of `segment`. The index file has them up to the snapshot at `from`, and the batches have the later ones.
+    /// The snapshot may be in the middle of a segment, even of a sealed segment, because a crash can lose the snapshot at its end.
+    fn continue_index(
+        &mut self,
+        log: &Log,
+        segment: &Segment,
+        listing: &Listing,
+        from: i64,
+    ) -> io::Result<()> {
+        let mut aborted = Vec::new();
+        let mut unconfirmed_before = 0;
+        if segment.base_offset() < from {
+            // The file was written for the newest point, whose records may be gone. Without a sum, a higher offset is damage.
+            let listed = self.rows.ending_at(from).and_then(|row| row.aborted);
+            let newest = segment.end_offset().max(listing.snapshots.last().copied().unwrap_or_default());
+            aborted = read_aborted(log, segment, if listed.is_some() { i64::MAX } else { newest })?;
+            aborted.retain(|transaction| transaction.last_offset < from);
+
+            match listed {
+                Some(sum) if sum == sum_of(&aborted) => {}
+                Some(_) => {
+                    return Err(io::Error::new(
+                        ErrorKind::InvalidData,
+                        "a .txnindex is missing or has changed",
+                    ));
+                }
+                None => unconfirmed_before = from,
+            }
+        }
+
+        aborted.extend(self.read(log, segment, from)?);
+        segment.set_aborts_unconfirmed_before(unconfirmed_before);
+        segment.set_aborted(Aborted::Loaded(aborted));
+        Ok(())
+    }
+
+    /// Reads the batches of `segment` from offset `from` on. Returns the transactions that were aborted there.
+    fn read(&mut self, log: &Log, segment: &Segment, from: i64) -> io::Result<Vec<AbortedTransaction>> {
+        let mut aborted = Vec::new();
+        if segment.end_offset() <= from || segment.size_bytes() == 0 {
+            return Ok(aborted);
+        }
+        let path = SegmentFile::Log.path(&log.directory(), segment.base_offset());
+        let file = log.log_dir().volume.open_file(&path)?;
+        let position = match self.rows.of_segment(segment.base_offset()).find(|row| row.end.offset <= from) {
+            Some(row) if has_last_batch_of(&file, row)? => row.end.position,
+            _ => 0,
+        };
+
+        let map = file.map(segment.size_bytes() as usize)?;
+        scan_from(&map, position, ScanOptions::known(segment.base_offset()), |header, batch| {
+            if header.base_offset >= from {
+                let body = if header.is_control() { batch.get(BATCH_HEADER_BYTES..) } else { None };
+                let marker = body.and_then(|body| EndMarker::read(header, body));
+                let change = self.producers.replay(header, marker, self.now);
+                aborted.extend(change.and_then(|change| self.undecided.apply(change)));
+            }
+        })?;
+        Ok(aborted)
+    }
+}
+
+/// Loads the producer state at the writer's end: the newest valid snapshot, then the batches after it. Sets the aborted transactions of all
+/// segments. Removes snapshots that are no longer needed.
+pub(crate) fn load_producers(
+    log: &Arc<Log>,
+    listing: &Listing,
+    rows: &Rows,
+    segments: &[Arc<Segment>],
+    writer: &Writer,
+) -> io::Result<Producers> {
+    match load(log, listing, rows, segments, writer) {
+        Err(error) if error.kind() == ErrorKind::InvalidData => {
+            warn!(partition = %log.partition(), %error, "the producer state is rebuilt from the start of a segment");
+            let (snapshots, inside): (Vec<i64>, Vec<i64>) =
+                listing.snapshots.iter().partition(|at| listing.bases.binary_search(at).is_ok());
+            for at in inside {
+                remove_snapshot(log, at)?;
+            }
+            load(log, &Listing { snapshots, ..listing.clone() }, rows, segments, writer)
+        }
+        loaded => loaded,
+    }
+}
+
+fn load(
+    log: &Log,
+    listing: &Listing,
+    rows: &Rows,
+    segments: &[Arc<Segment>],
+    writer: &Writer,
+) -> io::Result<Producers> {
+    let (from, producers) = load_snapshot(log, listing, rows, writer.end.offset)?;
+    let mut replay = Replay::new(log, rows, producers);
+    for segment in segments {
+        if segment.end_offset() <= from {
+            if precedes_missing_aborts(log, segment, listing, rows)? {
+                segment.set_aborted(Aborted::Lost);
+            } else {
+                set_stored_aborted(segment, listing, rows);
+            }
+            continue;
+        }
+
+        replay.continue_index(log, segment, listing, from)?;
+        let has_index = listing.aborted.contains(&segment.base_offset());
+        if has_index || segment.with_aborted(<[_]>::is_empty) == Some(false) {
+            log.store_aborted(segment, i64::MAX)?;
+            log.update_row(segment)?;
+        }
+    }
+
+    replay.continue_index(log, &writer.segment, listing, from)?;
+    let Replay { mut producers, undecided, .. } = replay;
+    log.set_undecided(undecided);
+    if from < writer.end.offset {
+        producers.expire(log.producers_expire_before(log.log_dir().clock.earliest_ms()));
+    }
+    Ok(producers)
+}
+
+/// Whether a row or a `.txnindex` shows aborted transactions in a missing segment, whose offsets `segment` has taken.
+fn precedes_missing_aborts(log: &Log, segment: &Segment, listing: &Listing, rows: &Rows) -> io::Result<bool> {
+    let later = segment.base_offset() + 1..segment.end_offset();
+    let has_index = !later.is_empty() && listing.aborted.range(later.clone()).next().is_some();
+    if has_index && !segment.has_holes() {
+        judge_end(log, rows, segment, later.end)?;
+    }
+
+    let has_aborts =
+        |row: &Row| later.contains(&row.end.base_offset) && row.aborted.is_some_and(|sum| sum.bytes > 0);
+    Ok(segment.has_holes() && (has_index || rows.iter().any(has_aborts)))
+}
+
+/// Tells a sealed segment where its aborted transactions are, without reading a file.
+fn set_stored_aborted(segment: &Segment, listing: &Listing, rows: &Rows) {
+    let base = segment.base_offset();
+    let listed = rows.at(base, segment.size_bytes()).and_then(|row| row.aborted);
+
+    let is_confirmed = listed.is_some() || segment.size_bytes() == 0;
+    segment.set_aborts_unconfirmed_before(if is_confirmed { 0 } else { segment.end_offset() });
+    segment.set_aborted(match listed {
+        Some(sum) if sum.bytes == 0 => Aborted::NONE,
+        Some(sum) => Aborted::InFile(Some(sum)),
+        None if listing.aborted.contains(&base) => Aborted::InFile(None),
+        None => Aborted::NONE,
+    });
+}
+
+/// Reads the newest valid snapshot up to `end` and its offset. Removes those that are no longer needed.
+fn load_snapshot(log: &Log, listing: &Listing, rows: &Rows, end: i64) -> io::Result<(i64, Producers)> {
+    let log_dir = log.log_dir();
+    let offsets = listing.bases.first().copied().unwrap_or_default()..=end;
+    let mut loaded = None;
+    let mut points = BTreeSet::new();
+
+    for at in listing.snapshots.iter().copied().rev() {
+        if !offsets.contains(&at) {
+            remove_snapshot(log, at)?;
+        } else if loaded.is_none() {
+            loaded = snapshot::decode(&log.read_derived(SegmentFile::Snapshot, at)?)
+                .map(|producers| (at, producers));
+            keep_or_remove(log, &mut points, at, loaded.is_some())?;
+        } else if listing.bases.binary_search(&at).is_err() {
+            keep_or_remove(log, &mut points, at, rows.ending_at(at).is_some())?;
+        }
+    }
+
+    // ORDER: a power failure must not bring a snapshot back when its offset has other records.
+    if listing.snapshots.last().is_some_and(|newest| *newest > end) {
+        log_dir.volume.sync_directory(&log.directory())?;
+    }
+
+    log.lock_list().points = KeptPoints::new(points, log.recovery_point().get(), log_dir.clock.elapsed());
+    Ok(loaded.unwrap_or_default())
+}
+
+fn keep_or_remove(log: &Log, points: &mut BTreeSet<i64>, at: i64, is_usable: bool) -> io::Result<()> {
+    if !is_usable {
+        return remove_snapshot(log, at);
+    }
+    points.insert(at);
+    Ok(())
+}
+
+pub(crate) fn remove_snapshot(log: &Log, at: i64) -> io::Result<()> {
+    gate::remove_other_file(&log.log_dir().volume, &SegmentFile::Snapshot.path(&log.directory(), at))
+}
+
+/// Loads the aborted transactions of one of the sealed `segments` from its `.txnindex`. Rebuilds one that is missing or has changed.
+pub(crate) fn load_aborted(log: &Log, segments: &[Arc<Segment>], segment: &Segment) -> io::Result<()> {
+    let is_expected = |read: &[_]| segment.aborted_sum().map_or(!read.is_empty(), |sum| sum == sum_of(read));
+    match read_aborted(log, segment, segment.end_offset()) {
+        Ok(read) if is_expected(&read) => segment.set_aborted(Aborted::Loaded(read)),
+        Err(error) if error.kind() != ErrorKind::InvalidData => return Err(error),
+        _ => rebuild_aborted(log, segments, segment)?,
+    }
+    Ok(())
+}
+
+/// Finds the aborted transactions of one of the `segments` in its batches.
+pub(crate) fn rebuild_aborted(log: &Log, segments: &[Arc<Segment>], segment: &Segment) -> io::Result<()> {
+    let earlier = || segments.iter().filter(|other| other.base_offset() < segment.base_offset());
+    let bases = earlier().map(|other| other.base_offset()).chain([segment.base_offset()]);
+    let (from, producers) = first_valid_snapshot(log, bases.rev())?.unwrap_or_default();
+
+    let no_rows = Rows::default();
+    let mut replay = Replay::new(log, &no_rows, producers);
+    for other in earlier() {
+        // Retention may have removed it since.
+        if_present(replay.read(log, other, from))?;
+    }
+    let aborted = replay.read(log, segment, from)?;
+    if !aborted.is_empty() {
+        warn!(partition = %log.partition(), segment = segment.base_offset(), "the index of aborted transactions is rebuilt");
+    }
+    segment.set_rebuilt_aborted(aborted);
+
+    // Otherwise each opening of the segment would repeat the scan. The file of the active segment is written with its next point.
+    if segment.is_sealed()
+        && let Some(_files) = segment.indexes.lock_files()
+    {
+        log.report_optional(log.store_aborted(segment, i64::MAX).and_then(|()| log.update_row(segment)));
+    }
+    Ok(())
+}
+
+fn first_valid_snapshot(
+    log: &Log,
+    offsets: impl Iterator<Item = i64>,
+) -> io::Result<Option<(i64, Producers)>> {
+    for at in offsets {
+        if let Some(producers) = snapshot::decode(&log.read_derived(SegmentFile::Snapshot, at)?) {
+            return Ok(Some((at, producers)));
+        }
+    }
+    Ok(None)
+}
+
+fn read_aborted(log: &Log, segment: &Segment, end: i64) -> io::Result<Vec<AbortedTransaction>> {
+    let path = SegmentFile::TxnIndex.path(&log.directory(), segment.base_offset());
+    let bytes = log.read_derived(SegmentFile::TxnIndex, segment.base_offset())?;
+    transactions::decode_index(&bytes, segment.base_offset(), end)
+        .ok_or_else(|| io::Error::new(ErrorKind::InvalidData, format!("{path} is damaged")))
+}
+
+/// Removes all producer snapshots, when a log restarts empty.
+pub(crate) fn remove_snapshots(log: &Log) -> io::Result<()> {
+    for at in Listing::read(&log.log_dir().volume, &log.directory())?.unwrap_or_default().snapshots {
+        remove_snapshot(log, at)?;
+    }
+    Ok(())
+}

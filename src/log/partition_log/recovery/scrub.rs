@@ -1,0 +1,144 @@
+//! Reads the segments of an open log in order to find its holes.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use ketcd_base::types::MaybeFuture;
+
+use crate::background::io_threads::Work;
+use crate::error::{ReadError, Unusable};
+use crate::partition_log::Log;
+use crate::segment::scan::{Scan, ScanOptions, next_position, resume};
+use crate::segment::{BlockingIo, Segment};
+
+/// Bytes checked at a time.
+const STRIDE_BYTES: u32 = 1 << 20;
+/// A check that pauses notices within this time that the broker stops.
+const STOP_NOTICED_WITHIN: Duration = Duration::from_millis(100);
+
+impl Log {
+    /// Checks the segments with these offsets on a storage thread. Then [`Log::holes`] has all of theirs.
+    pub fn check_offsets(self: &Arc<Self>, offsets: Range<i64>) -> MaybeFuture<Result<(), ReadError>> {
+        self.check_offsets_paced(offsets, |_| Some(Duration::ZERO))
+    }
+
+    /// As [`Log::check_offsets`], at a limited rate. `pace` gets the bytes of each step, and returns the pause after it. If it returns
+    /// `None`, the check fails.
+    pub fn check_offsets_paced(
+        self: &Arc<Self>,
+        offsets: Range<i64>,
+        mut pace: impl FnMut(u32) -> Option<Duration> + Send + 'static,
+    ) -> MaybeFuture<Result<(), ReadError>> {
+        self.when_open(Work::Scrub, move |log| {
+            log.scrub(offsets, &mut |bytes| pace(bytes).is_some_and(|pause| log.sleep_unless_stopped(pause)))
+        })
+    }
+
+    /// Blocks this thread for `pause`. Returns false as soon as the broker stops.
+    #[allow(clippy::disallowed_methods, reason = "the pause limits a rate, and waits for no event")]
+    fn sleep_unless_stopped(&self, mut pause: Duration) -> bool {
+        while !self.log_dir().stopped.load(Ordering::Acquire) {
+            if pause.is_zero() {
+                return true;
+            }
+
+            // An idle log would be closed, and the check would fail.
+            self.touch();
+            let step = pause.min(STOP_NOTICED_WITHIN);
+            std::thread::sleep(step);
+            pause -= step;
+        }
+        false
+    }
+
+    /// Checks the segments with these offsets. `goes_on` gets the size of each step, and may wait. Waits for the disk.
+    pub(crate) fn scrub(
+        &self,
+        offsets: Range<i64>,
+        goes_on: &mut impl FnMut(u32) -> bool,
+    ) -> Result<(), ReadError> {
+        let segments = self.segments().ok_or_else(|| self.why_closed())?;
+        let chosen = |segment: &&Arc<Segment>| {
+            segment.base_offset() < offsets.end && offsets.start < segment.end_offset()
+        };
+        for segment in segments.iter().filter(chosen).filter(|segment| segment.size_bytes() > 0) {
+            match self.scrub_segment(segment, goes_on) {
+                // The cleaner has checked a segment that it has replaced.
+                Err(_) if self.is_open() && !self.has_segment(segment) => {}
+                Err(ReadError::Damaged { .. }) if segment.has_holes() => {}
+                checked => checked?,
+            }
+        }
+        Ok(())
+    }
+
+    fn scrub_segment(
+        &self,
+        segment: &Arc<Segment>,
+        goes_on: &mut impl FnMut(u32) -> bool,
+    ) -> Result<(), ReadError> {
+        if segment.is_sealed() {
+            // A map outlives the removal of its file.
+            self.provide(BlockingIo::Segment(Arc::clone(segment)))?;
+        }
+
+        // The active segment may grow faster than it is checked.
+        let (end_offset, size) = segment.tail();
+        let gaps = self.may_have_gaps();
+        let options = ScanOptions {
+            verify_from: i64::MIN,
+            gaps,
+            end_offset,
+            ..ScanOptions::known(segment.base_offset())
+        };
+        let mut found = Scan::of_empty(segment.base_offset());
+        while found.end.position < size {
+            let from = found.end.position;
+            found = self.scan_stride(segment, found, size, options)?;
+            if !goes_on(found.end.position - from) {
+                return Err(Unusable::Closed.into());
+            }
+            if found.end.position == from {
+                break;
+            }
+        }
+
+        let is_whole = found.end.position == size && (gaps || found.end.offset == end_offset);
+        let has_known_epoch = self.latest_epoch().is_none_or(|latest| found.epoch <= latest);
+        if is_whole
+            && has_known_epoch
+            && !segment.listed_end().is_some_and(|listed| listed.contradicts(&found.end))
+        {
+            return Ok(());
+        }
+        self.check(segment, 0..segment.size_bytes())
+    }
+
+    /// Continues a scan for [`STRIDE_BYTES`], or for one batch if that is larger.
+    fn scan_stride(
+        &self,
+        segment: &Arc<Segment>,
+        found: Scan,
+        size: u32,
+        options: ScanOptions,
+    ) -> Result<Scan, ReadError> {
+        // Closing the log would forget the holes that are found.
+        self.touch();
+        let from = found.end.position;
+        let map = self.retry(|| segment.map(size, size))?;
+        if segment.size_bytes() < size || !self.has_segment(segment) {
+            return Err(Unusable::Closed.into());
+        }
+
+        // Readers must not take pages for checked that only this scan has loaded again.
+        let stride_end = from.saturating_add(STRIDE_BYTES).min(size);
+        segment.forget_checks_if_evicted(&map, from..stride_end);
+        let first = self.retry(|| segment.header_at(&map, from, size));
+        let end = first.map_or(stride_end, |first| next_position(from, &first).max(stride_end));
+
+        let scanned = resume(&map.first(end as usize), found, options, |_, _| {});
+        scanned.map_err(|error| self.read_failed(segment, error))
+    }
+}

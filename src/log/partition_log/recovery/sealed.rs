@@ -1,0 +1,110 @@
+//! The sealed segments of a log that is being opened.
+
+use std::io;
+use std::sync::Arc;
+
+use ketcd_base::sys::Volume;
+use ketcd_base::warn;
+use ketcd_protocol::records::batch::BatchHeader;
+
+use crate::format::file_names::SegmentFile;
+use crate::format::index;
+use crate::log_dir::gate::{self, Permit};
+use crate::partition_log::Log;
+use crate::segment::Segment;
+use crate::segment::holes::Hole;
+use crate::segment::judge::judge;
+use crate::segment::list::Rows;
+use crate::segment::scan::{Scan, map_segment, next_position};
+
+/// The first `count` of the segments at `bases`, closed. Each ends where the next begins.
+pub(super) fn sealed_before(
+    log: &Log,
+    rows: &Rows,
+    bases: &[i64],
+    count: usize,
+) -> io::Result<Vec<Arc<Segment>>> {
+    let directory = log.directory();
+    let volume = &log.log_dir().volume;
+    let ends = bases.iter().skip(1);
+    let mut segments = Vec::with_capacity(count + 1);
+    for (base, end) in bases.iter().zip(ends).take(count) {
+        remove_foreign_batches(log, *base, *end)?;
+        let path = SegmentFile::Log.path(&directory, *base);
+        let size = u32::try_from(volume.file_size(&path)?.unwrap_or_default()).unwrap_or(u32::MAX);
+        let segment = match rows.at(*base, size) {
+            Some(row) => Segment::sealed_after(Scan::at(row), *end),
+            None => Segment::sealed(*base, size, *end),
+        };
+
+        let listed = rows.last_within(*base..*end).map(|row| (row.end.base_offset, row.end.position));
+        let ends_early =
+            segment.listed_end().is_some_and(|listed| listed.offset < *end) && !log.may_have_gaps();
+        if size == 0 || ends_early || listed > Some((*base, size)) {
+            judge_end(log, rows, &segment, *end)?;
+        }
+        segments.push(Arc::new(segment));
+    }
+    Ok(segments)
+}
+
+/// Finds the holes after the last intact row of a segment that may be cut, or followed by a missing one.
+pub(super) fn judge_end(log: &Log, rows: &Rows, segment: &Segment, end: i64) -> io::Result<()> {
+    let base = segment.base_offset();
+    let file = log.log_dir().volume.open_file(&SegmentFile::Log.path(&log.directory(), base))?;
+    let start =
+        log.row_to_resume(&file, rows.of_segment(base))?.map_or_else(|| Scan::of_empty(base), Scan::at);
+
+    let map = file.map(segment.size_bytes() as usize)?;
+    log.note_holes(segment, judge(&map, start, Some(end), log.evidence(rows), |_| {})?.holes);
+    Ok(())
+}
+
+/// A segment without a file for the records between the log start offset and the `first` segment, if there were any.
+pub(super) fn missing_before(log: &Log, first: i64) -> Option<Arc<Segment>> {
+    let start = log.log_start_offset().get();
+    if first <= start {
+        return None;
+    }
+
+    let segment = Segment::sealed(start, 0, first);
+    log.note_holes(&segment, vec![Hole::before_first_segment(start..first)]);
+    Some(Arc::new(segment))
+}
+
+/// Removes batches that another broker appended to the segment at `base`, which ends where the one at `end` begins. On a file system without
+/// reflinks, an adopted log has the same files as the old directory ([`crate::adopt`]). If a broker uses that directory again, it appends to
+/// the last one of them.
+pub(super) fn remove_foreign_batches(log: &Log, base: i64, end: i64) -> io::Result<()> {
+    let directory = log.directory();
+    let volume = &log.log_dir().volume;
+    let path = SegmentFile::Log.path(&directory, base);
+    let is_last_shared =
+        volume.is_hard_linked(&path)? && !volume.is_hard_linked(&SegmentFile::Log.path(&directory, end))?;
+    if !is_last_shared {
+        return Ok(());
+    }
+    if let Some(position) = start_of_foreign(volume, &directory, base, end)? {
+        warn!(partition = %log.partition(), segment = base, end, "another broker appended to this segment after the log was adopted: its records are removed here");
+        // Without the old directory, the file would not be recognized as a hard link.
+        gate::cut_copy(&Permit::UNUSED, volume, &path, position)?;
+        log.note_names_changed();
+    }
+    Ok(())
+}
+
+/// The position of the first batch that follows the offset `end` in the segment at `base`. `None` if no batch follows exactly there: then the
+/// base offset of a batch may be damaged.
+fn start_of_foreign(volume: &Arc<Volume>, directory: &str, base: i64, end: i64) -> io::Result<Option<u32>> {
+    let map = map_segment(volume, directory, base)?;
+    let mut position = index::last_position_before(volume, directory, base, map.len(), end)?;
+    let mut next = None;
+    while let Ok(header) = BatchHeader::parse(map.get(position as usize..map.len()).unwrap_or_default()) {
+        if header.base_offset >= end {
+            return Ok((next == Some(end)).then_some(position));
+        }
+        next = Some(header.next_offset());
+        position = next_position(position, &header);
+    }
+    Ok(None)
+}

@@ -1,0 +1,265 @@
+//! Replaces segments by the cleaned segment that was made from them (rule S11, KAFKA-6264).
+//!
+//! The steps, and what a start does after a crash at each:
+//!
+//! 1. `.log.cleaned` is written and synced, the old segments lose their rows in the list, and `.index.cleaned` and `.timeindex.cleaned` are
+//!    written. *Until here: the start removes the cleaned files.*
+//! 2. They are renamed to `.index.swap`, `.timeindex.swap` and, last, `.log.swap`; the directory is synced. *From `.log.swap` on the start
+//!    completes the swap.*
+//! 3. The files of the old segments are renamed to `.deleted`. *A start removes those that lie within the swapped segment.*
+//! 4. The `.swap` files get their final names, `.log` last; the directory is synced. The new segment gets a row.
+//!
+//! After a crash between 3 and 4, an old segment may remain that lies after the last record of the new one. Its records are back until the
+//! next cleaning removes them, as in Kafka's `LogLoader`. Readers keep the maps of the old files (rule S3).
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use ketcd_base::sys::files::small_file::if_present;
+use ketcd_base::types::Offset;
+use ketcd_base::{debug, info};
+use ketcd_protocol::records::batch::BatchHeader;
+
+use super::open::remove_files;
+use crate::error::Unusable;
+use crate::format::file_names::{CLEANED_SUFFIX, DELETED_SUFFIX, SWAP_SUFFIX, SegmentFile};
+use crate::format::index::{FileSum, IndexSums};
+use crate::log_dir::gate::{self, Permit};
+use crate::partition_log::Log;
+use crate::partition_log::writer_queue::WriterState;
+use crate::producers::transactions::decode_index;
+use crate::removal_reason::RemovalReason;
+use crate::segment::Segment;
+use crate::segment::aborted::Aborted;
+use crate::segment::end::SegmentEnd;
+use crate::segment::list::Row;
+use crate::segment::scan::{Scan, ScanOptions, map_file, scan};
+
+/// The files of a cleaned segment. The rename of the last one commits the swap.
+const FILES: [SegmentFile; 3] = [SegmentFile::Index, SegmentFile::TimeIndex, SegmentFile::Log];
+
+/// A cleaned segment whose bytes are on the disk.
+#[derive(Debug)]
+pub(crate) struct CleanedSegment {
+    pub end: SegmentEnd,
+    /// The bytes of its `.index`.
+    pub index: Vec<u8>,
+    /// The bytes of its `.timeindex`.
+    pub times: Vec<u8>,
+    /// It replaces one segment and has all its markers. The `.txnindex` then stays, because aborted records may be left.
+    pub keeps_txn_index: bool,
+    /// The offset after the last tombstone or marker that has expired in it.
+    pub removed_end: Option<i64>,
+}
+
+/// Replaces `sources`, which are adjacent in the log, by `cleaned`. The caller holds the log's writer.
+///
+/// Errors: [`Unusable::Closed`] if the log no longer has `sources`.
+pub fn swap(
+    log: &Arc<Log>,
+    state: &mut WriterState,
+    sources: &[Arc<Segment>],
+    cleaned: &CleanedSegment,
+    keys_end: Offset,
+) -> Result<Arc<Segment>, Unusable> {
+    log.writer(state)?;
+    let Some((before, after)) = surroundings(log, sources) else {
+        discard(log, cleaned.end.base_offset);
+        return Err(Unusable::Closed);
+    };
+
+    let end = sources.last().map_or(cleaned.end.base_offset, |last| last.end_offset()).min(keys_end.get());
+    let permit = log.permit(RemovalReason::Compaction { keys_end }, cleaned.end.base_offset..end)?;
+    if let Err(error) = prepare(log, sources, cleaned) {
+        discard(log, cleaned.end.base_offset);
+        return Err(log.log_dir().write_error("cleaning", error));
+    }
+    commit(log, &permit, sources, cleaned, before, after).map_err(|error| {
+        // The swap is committed but incomplete: opening the log completes it.
+        log.reopen_unfinished(state);
+        log.log_dir().write_error("swap of a cleaned segment", error)
+    })
+}
+
+type Segments = Vec<Arc<Segment>>;
+
+/// The segments before and after `sources`; `None` if the log no longer has them.
+fn surroundings(log: &Log, sources: &[Arc<Segment>]) -> Option<(Segments, Segments)> {
+    let all = log.segments()?;
+    let first = sources.first()?;
+    let at = all.partition_point(|segment| segment.base_offset() < first.base_offset());
+    let (before, rest) = all.split_at_checked(at)?;
+    let (mine, after) = rest.split_at_checked(sources.len())?;
+    let is_same = mine.iter().zip(sources).all(|(a, b)| Arc::ptr_eq(a, b));
+    // At least the active segment follows.
+    (is_same && !after.is_empty()).then(|| (before.to_vec(), after.to_vec()))
+}
+
+/// Steps 1 and 2, up to the rename that commits the swap.
+fn prepare(log: &Log, sources: &[Arc<Segment>], cleaned: &CleanedSegment) -> std::io::Result<()> {
+    let end = sources.last().map_or(cleaned.end.base_offset, |last| last.base_offset());
+    log.change_list(|rows| {
+        rows.retain(|row| !(cleaned.end.base_offset..=end).contains(&row.end.base_offset));
+        rows.notes.removed_end = rows.notes.removed_end.max(cleaned.removed_end);
+    })?;
+    if let Some(removed_end) = cleaned.removed_end {
+        log.lock_expiry().removed(removed_end);
+    }
+
+    let volume = &log.log_dir().volume;
+    let directory = log.directory();
+    let path = |kind: SegmentFile| kind.path(&directory, cleaned.end.base_offset);
+    for (kind, bytes) in [(SegmentFile::Index, &cleaned.index), (SegmentFile::TimeIndex, &cleaned.times)] {
+        volume.write_rebuildable(&format!("{}{CLEANED_SUFFIX}", path(kind)), bytes)?;
+    }
+    for kind in FILES {
+        let path = path(kind);
+        volume.rename(&format!("{path}{CLEANED_SUFFIX}"), &format!("{path}{SWAP_SUFFIX}"))?;
+    }
+    Ok(())
+}
+
+/// Steps 3 and 4. After an error, the next opening of the log completes them.
+fn commit(
+    log: &Arc<Log>,
+    permit: &Permit,
+    sources: &[Arc<Segment>],
+    cleaned: &CleanedSegment,
+    before: Segments,
+    after: Segments,
+) -> std::io::Result<Arc<Segment>> {
+    let volume = &log.log_dir().volume;
+    let directory = log.directory();
+    // ORDER: the swap is synced before an old file is removed.
+    volume.sync_directory(&directory)?;
+    let end_offset = sources.last().map_or(cleaned.end.base_offset, |last| last.end_offset());
+    let stored = IndexSums { offsets: FileSum::of(&cleaned.index), times: FileSum::of(&cleaned.times) };
+    let found = Scan { end: cleaned.end, stored, ..Scan::of_empty(cleaned.end.base_offset) };
+    let segment = Arc::new(Segment::sealed_after(found, end_offset));
+    if cleaned.keeps_txn_index
+        && let Some(source) = sources.first()
+    {
+        segment.set_aborts_unconfirmed_before(source.aborts_unconfirmed_before());
+        segment.set_aborted(Aborted::InFile(source.aborted_sum()));
+    }
+    {
+        // The lock keeps other threads from opening files by these names: they would read another segment's bytes.
+        let _alone = log.swapping.write();
+        for source in sources {
+            source.set_replaced();
+            // The producer snapshot at the first segment's base offset is still valid.
+            let kinds = if source.base_offset() != cleaned.end.base_offset {
+                &SegmentFile::ALL[..]
+            } else if cleaned.keeps_txn_index {
+                &FILES[..]
+            } else {
+                &[SegmentFile::TxnIndex, SegmentFile::Index, SegmentFile::TimeIndex, SegmentFile::Log][..]
+            };
+            remove_files(log, permit, source.base_offset(), kinds)?;
+        }
+        for kind in FILES {
+            let path = kind.path(&directory, cleaned.end.base_offset);
+            volume.rename(&format!("{path}{SWAP_SUFFIX}"), &path)?;
+        }
+        let all = before.into_iter().chain([Arc::clone(&segment)]).chain(after);
+        log.set_segments(Some(all.collect()));
+    }
+    let old: u64 = sources.iter().map(|source| u64::from(source.size_bytes())).sum();
+    log.size_bytes.fetch_add(u64::from(cleaned.end.position), Ordering::Relaxed);
+    log.size_bytes.fetch_sub(old, Ordering::Relaxed);
+    log.note_first_timestamp();
+    volume.sync_directory(&directory)?;
+
+    if let Some(row) = log.row_of(&cleaned.end, stored) {
+        let appended = log.append_row(&mut log.lock_list(), &Row { aborted: segment.aborted_sum(), ..row });
+        log.report_optional(appended);
+    }
+    Ok(segment)
+}
+
+/// Removes the records of segments whose swap is complete and synced. The caller holds the log's writer.
+pub fn remove_replaced(log: &Log, sources: &[Arc<Segment>]) {
+    for source in sources {
+        let path = SegmentFile::Log.path(&log.directory(), source.base_offset());
+        if let Err(error) = gate::remove_other_file(&log.log_dir().volume, &format!("{path}{DELETED_SUFFIX}"))
+        {
+            debug!(partition = %log.partition(), %error, "cannot remove a replaced segment before its delay ends");
+        }
+    }
+}
+
+/// Removes the files of a cleaning that are not used. The caller holds the log's writer.
+pub fn discard(log: &Log, base_offset: i64) {
+    if log.log_dir().stopped.load(Ordering::Acquire) {
+        // The next opening removes them; another process may use the directory by now.
+        return;
+    }
+    for kind in FILES {
+        let path = kind.path(&log.directory(), base_offset);
+        for suffix in [CLEANED_SUFFIX, SWAP_SUFFIX] {
+            if let Err(error) = gate::remove_other_file(&log.log_dir().volume, &format!("{path}{suffix}")) {
+                debug!(partition = %log.partition(), %error, "cannot remove a cleaned file; the next opening of the log removes it");
+            }
+        }
+    }
+}
+
+/// Completes the swaps that a crash interrupted, and removes the files of earlier steps. Call it before reading the files of a log.
+pub fn settle(log: &Log) -> std::io::Result<()> {
+    let directory = log.directory();
+    let volume = &log.log_dir().volume;
+    let Some(entries) = volume.list(&directory)? else { return Ok(()) };
+    let names: Vec<String> = entries.into_iter().map(|entry| entry.name).collect();
+    let unsettled = |name: &&String| name.ends_with(CLEANED_SUFFIX) || name.ends_with(SWAP_SUFFIX);
+    if !names.iter().any(|name| unsettled(&name)) {
+        return Ok(());
+    }
+    let swapped = names.iter().filter_map(|name| name.strip_suffix(SWAP_SUFFIX));
+    let mut bases: Vec<i64> = swapped.filter_map(|name| SegmentFile::Log.base_offset(name)).collect();
+    bases.sort_unstable();
+    for base in &bases {
+        finish_swap(log, *base, &names)?;
+    }
+    let is_swapped = |name: &str| {
+        name.strip_suffix(SWAP_SUFFIX).is_some_and(|name| {
+            FILES.iter().filter_map(|kind| kind.base_offset(name)).any(|at| bases.contains(&at))
+        })
+    };
+    for name in names.iter().filter(unsettled).filter(|name| !is_swapped(name)) {
+        gate::remove_other_file(volume, &format!("{directory}/{name}"))?;
+    }
+    info!(partition = %log.partition(), swapped = bases.len(), "recovered from an interrupted cleaning");
+    volume.sync_directory(&directory)
+}
+
+fn finish_swap(log: &Log, base: i64, names: &[String]) -> std::io::Result<()> {
+    let directory = log.directory();
+    let volume = &log.log_dir().volume;
+    let path = format!("{}{SWAP_SUFFIX}", SegmentFile::Log.path(&directory, base));
+    let map = map_file(volume, &path)?;
+    let mut markers = HashSet::new();
+    let note_marker = |header: &BatchHeader, _: &[u8]| {
+        if header.is_control() && header.record_count > 0 {
+            markers.insert(header.base_offset);
+        }
+    };
+    let end = scan(&map, ScanOptions::known(base), note_marker)?.end.offset;
+    // An entry without its marker would make consumers skip the producer's later records.
+    let index = volume.read(&SegmentFile::TxnIndex.path(&directory, base))?.unwrap_or_default();
+    let keeps_txn_index = decode_index(&index, base, end)
+        .is_some_and(|aborted| aborted.iter().all(|one| markers.contains(&one.last_offset)));
+    for name in names.iter().filter(|name| !name.ends_with(DELETED_SUFFIX)) {
+        let within = SegmentFile::ALL.iter().find_map(|kind| kind.base_offset(name));
+        let is_stale_index = !keeps_txn_index && SegmentFile::TxnIndex.base_offset(name) == Some(base);
+        if is_stale_index || within.is_some_and(|at| at > base && at < end) {
+            log.log_dir().delete_file_now(&Permit::UNUSED, &format!("{directory}/{name}"))?;
+        }
+    }
+    for kind in FILES {
+        let path = kind.path(&directory, base);
+        // If it does not exist, the file has its final name already.
+        if_present(volume.rename(&format!("{path}{SWAP_SUFFIX}"), &path))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,265 @@
+//! Finds the end of a log after an unclean stop: scans the segments from the recovery point on, each from its newest row (rules S7, S17).
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+use ketcd_base::{info, warn};
+
+use super::open::{Opened, remove_segment, writer_after};
+use super::sealed::{remove_foreign_batches, sealed_before};
+use crate::error::{FileError, Unusable};
+use crate::format::file_names::SegmentFile;
+use crate::format::leader_epochs::Epochs;
+use crate::log_dir::gate::{self, Permit};
+use crate::log_dir::on_disk::read_epochs;
+use crate::partition_log::Log;
+use crate::partition_log::writer::Writer;
+use crate::removal_reason::{RemovalReason, UNKNOWN_END};
+use crate::segment::Segment;
+use crate::segment::end::SegmentEnd;
+use crate::segment::holes::{Hole, HoleKind};
+use crate::segment::judge::judge;
+use crate::segment::list::{Row, Rows};
+use crate::segment::listing::Listing;
+use crate::segment::scan::Scan;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct RecoveryOptions {
+    /// Missing records are accepted, and damaged ones are dropped.
+    pub accepts_damage: bool,
+    /// Readers may hold the bytes after the new end, so that the last file must not become shorter.
+    pub has_readers: bool,
+}
+
+/// Keeps everything up to the first bad batch after the recovery point. `rows` are those that count.
+pub(super) fn recover_segments(
+    log: &Arc<Log>,
+    listing: &mut Listing,
+    rows: &Rows,
+    options: RecoveryOptions,
+) -> Result<Opened, FileError> {
+    let bases = listing.bases.clone();
+    let epochs = read_epochs(&log.log_dir().volume, &log.directory())?;
+    // Without the checkpoint, the epochs are restored from all segments.
+    let first = match &epochs {
+        Some(_) => bases.partition_point(|base| *base < log.recovery_point().get()).saturating_sub(1),
+        None => 0,
+    };
+
+    let mut recovery = Recovery {
+        log,
+        rows,
+        segments: sealed_before(log, rows, &bases, first)?,
+        epochs: Epochs::new(epochs.unwrap_or_default()),
+        resumed_at: BTreeMap::new(),
+        unlisted: Vec::new(),
+    };
+
+    for (at, base) in bases.iter().copied().enumerate().skip(first) {
+        let later = bases.get(at + 1..).unwrap_or_default();
+        let next = later.first().copied();
+        if let Some(next) = next {
+            remove_foreign_batches(log, base, next)?;
+        }
+
+        let scanned = recovery.scan(base, next)?;
+        match next {
+            Some(next) if scanned.continues_at(next, log.may_have_gaps()) => recovery.seal(scanned, next)?,
+            Some(next) if next <= log.log_start_offset().get() => {
+                *listing = remove_deleted_segments(log, &bases, next)?;
+                return recover_segments(log, listing, rows, options);
+            }
+            _ => {
+                let writer = end_log(log, scanned, later, options)?;
+                listing.bases.truncate(at + 1);
+                return Ok(recovery.finish(writer)?);
+            }
+        }
+    }
+    Err(Unusable::Closed.into())
+}
+
+/// What is known of the segments up to the one that is scanned.
+struct Recovery<'a> {
+    log: &'a Log,
+    rows: &'a Rows,
+    segments: Vec<Arc<Segment>>,
+    epochs: Epochs,
+    /// The position at which each scan began, by base offset.
+    resumed_at: BTreeMap<i64, u32>,
+    /// Sealed segments whose end has no row.
+    unlisted: Vec<(Arc<Segment>, SegmentEnd)>,
+}
+
+/// The good batches of a segment's file.
+struct Scanned {
+    path: String,
+    size: u64,
+    found: Scan,
+    /// The hole that follows them.
+    hole: Option<Hole>,
+}
+
+impl Scanned {
+    fn is_whole(&self) -> bool {
+        self.size == u64::from(self.found.end.position)
+    }
+
+    /// Whether no records are missing before the segment at `next`.
+    fn continues_at(&self, next: i64, may_have_gaps: bool) -> bool {
+        // A gap is where the cleaner removed records. If the segment ends in zeros, its last records were lost with the power.
+        let is_gap = may_have_gaps && self.is_whole() && self.found.end.offset < next;
+        self.hole.is_none() && self.found.stopped_by.is_none() && (self.found.end.offset == next || is_gap)
+    }
+}
+
+impl Recovery<'_> {
+    fn scan(&mut self, base: i64, next: Option<i64>) -> io::Result<Scanned> {
+        let log = self.log;
+        let path = SegmentFile::Log.path(&log.directory(), base);
+        let file = log.log_dir().volume.open_file(&path)?;
+        let size = file.size()?;
+        let map = file.map(length_of(size) as usize)?;
+
+        let row = log.row_to_resume(&file, self.rows.of_segment(base))?;
+        if let Some(row) = row {
+            self.epochs.continue_with(&row.epochs);
+        }
+        let start = row.map_or_else(|| Scan::of_empty(base), Scan::at);
+        self.resumed_at.insert(base, start.end.position);
+
+        let verdict = judge(&map, start, next, log.evidence_after_crash(self.rows), |header| {
+            self.epochs.assign(header.partition_leader_epoch, header.base_offset);
+        })?;
+        let hole = verdict.holes.into_iter().find(|hole| hole.kind != HoleKind::Ambiguous);
+        Ok(Scanned { path, size, found: verdict.intact, hole })
+    }
+
+    /// Completes the roll of a segment that the one at `next` continues.
+    fn seal(&mut self, mut scanned: Scanned, next: i64) -> Result<(), FileError> {
+        let log = self.log;
+        let volume = &log.log_dir().volume;
+        if !scanned.is_whole() {
+            let file = volume.open_to_change(&scanned.path)?;
+            gate::cut_file(&Permit::UNUSED, &file, scanned.found.end.position.into())?;
+        }
+
+        scanned.found.finish_times();
+        let end = scanned.found.end;
+        let is_listed = self.has_resumed_at(&end) && scanned.found.times.is_empty();
+        let segment = Arc::new(Segment::sealed_after(scanned.found, next));
+        if !is_listed
+            && let Some(files) = segment.indexes.lock_files()
+            && log.store_indexes(&files, &segment)?
+        {
+            self.unlisted.push((Arc::clone(&segment), end));
+        }
+
+        // The next sync covers only files that are open, and then counts everything as synced.
+        if next > log.recovery_point().get() || !is_listed {
+            log.sync_segment(&segment, &volume.open_file(&scanned.path)?)?;
+        }
+        self.segments.push(segment);
+        Ok(())
+    }
+
+    fn has_resumed_at(&self, end: &SegmentEnd) -> bool {
+        self.resumed_at.get(&end.base_offset) == Some(&end.position)
+    }
+
+    /// Gives the log its epochs, and makes its list true again.
+    fn finish(self, writer: Writer) -> io::Result<Opened> {
+        let log = self.log;
+        let has_row = self.has_resumed_at(&writer.end);
+        log.change_epochs(|known| {
+            *known = self.epochs;
+            true
+        });
+
+        // ORDER: a row that did not count is gone before other records get its position.
+        log.retain_rows(|row| match self.resumed_at.range(..=row.end.base_offset).next_back() {
+            Some((base, position)) => *base == row.end.base_offset && row.end.position <= *position,
+            None => true,
+        })?;
+        for (segment, end) in &self.unlisted {
+            if let Some(row) = segment.indexes.sums().and_then(|sums| log.row_of(end, sums)) {
+                let aborted = self.rows.at(end.base_offset, end.position).and_then(|old| old.aborted);
+                log.append_row(&mut log.lock_list(), &Row { aborted, ..row })?;
+            }
+        }
+        Ok(Opened { writer, segments: self.segments, has_row })
+    }
+}
+
+/// Makes a segment the active one. Removes what follows its good batches, and the `later` segments.
+fn end_log(
+    log: &Log,
+    scanned: Scanned,
+    later: &[i64],
+    options: RecoveryOptions,
+) -> Result<Writer, FileError> {
+    let Scanned { path, size, found, hole } = scanned;
+    let base = found.end.base_offset;
+    if !options.accepts_damage {
+        if let Some(hole) = hole {
+            return Err(log.error_of(hole, size, later)?.into());
+        }
+        log.check_end(found.end.offset)?;
+    }
+
+    let file = log.log_dir().volume.open_to_change(&path)?;
+    let has_rest = found.stopped_by.is_some() || !later.is_empty();
+    let permit = if has_rest {
+        permit_for_rest(log, found.end.offset, options.accepts_damage)?
+    } else {
+        Permit::UNUSED
+    };
+
+    let position = u64::from(found.end.position);
+    if position < size {
+        if let Some(reason) = &found.stopped_by {
+            warn!(partition = %log.partition(), segment = base, position, bytes = size - position, reason, "incomplete batch at the end of the log is truncated");
+        }
+        if options.has_readers {
+            gate::overwrite(&permit, &file, position..size)?;
+        } else {
+            gate::cut_file(&permit, &file, position)?;
+        }
+    }
+
+    for later in later {
+        warn!(partition = %log.partition(), segment = later, "segment after the incomplete batch is removed");
+        remove_segment(log, &permit, *later)?;
+    }
+
+    let file_bytes = length_of(file.size()?);
+    Ok(writer_after(log, Arc::new(file), found, file_bytes))
+}
+
+/// Permits the removal of all that follows the good batches, which end at `end`.
+fn permit_for_rest(log: &Log, end: i64, accepts_damage: bool) -> Result<Permit, Unusable> {
+    let recovery_point = log.recovery_point();
+    let reason = if accepts_damage {
+        RemovalReason::Damage
+    } else {
+        RemovalReason::IncompleteWrite { recovery_point }
+    };
+    log.permit(reason, end.max(log.log_start_offset().get())..UNKNOWN_END)
+}
+
+/// Removes segments before the start offset, and lists the others. Such files stay if their deletion fails, and a gap after them is not the
+/// end of the log.
+fn remove_deleted_segments(log: &Log, bases: &[i64], end: i64) -> Result<Listing, FileError> {
+    let permit = log.permit_before_start(end)?;
+    for base in bases.iter().take_while(|base| **base < end) {
+        info!(partition = %log.partition(), segment = base, "a segment before the start offset is removed");
+        remove_segment(log, &permit, *base)?;
+    }
+    Ok(Listing::read(&log.log_dir().volume, &log.directory())?.ok_or(Unusable::Closed)?)
+}
+
+/// The size of a segment's file, which has 32 bits.
+fn length_of(size: u64) -> u32 {
+    u32::try_from(size).unwrap_or(u32::MAX)
+}

@@ -1,0 +1,170 @@
+//! Checks the batches of an open log before a reader gets them, and records its holes (rules C6, S9).
+//!
+//! Batches that were recently appended or checked are trusted while they stay in memory. All others are checked before they are read, and by
+//! the scrub. At the first doubt, the whole segment is judged. Everything outside of its holes is served.
+
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+use ketcd_base::error;
+use ketcd_base::sys::Map;
+use ketcd_base::types::{MaybeFuture, Offset};
+use ketcd_protocol::records::batch::BATCH_HEADER_BYTES;
+
+use crate::background::io_threads::Work;
+use crate::error::{ReadError, Unusable};
+use crate::format::offset;
+use crate::partition_log::Log;
+use crate::removal_reason::RemovalReason;
+use crate::segment::Segment;
+use crate::segment::holes::Hole;
+use crate::segment::judge::{Evidence, LastWrite, judge};
+use crate::segment::list::Rows;
+use crate::segment::raw_batches::header_at;
+use crate::segment::scan::{Scan, ScanOptions, continues, scan_from};
+
+impl Log {
+    /// The holes that were found after the log start offset, in order. Reads no file.
+    pub fn holes(&self) -> Vec<Hole> {
+        let start = self.log_start_offset().get();
+        let segments = self.segments().unwrap_or_default();
+        let all = segments.iter().flat_map(|segment| segment.holes());
+        let ahead = all.filter(|hole| hole.is_ahead_of(start));
+        ahead.map(|hole| Hole { offsets: hole.offsets.start.max(start)..hole.offsets.end, ..hole }).collect()
+    }
+
+    /// Where [`Log::cut_from`] removes the last hole, and leaves none in the new active segment.
+    pub fn start_of_repair(&self) -> Option<Offset> {
+        let start = self.log_start_offset();
+        let segments = self.segments()?;
+        let first_holes = segments.iter().rev().map(|segment| segment.holes().into_iter().next());
+        let mut cut = None;
+        for hole in first_holes.skip_while(Option::is_none).map_while(|hole| hole) {
+            cut = Some(if hole.offsets.is_empty() { hole.segment } else { hole.offsets.start });
+            if cut != Some(hole.segment) {
+                break;
+            }
+        }
+        if self.holes().is_empty() { None } else { Some(offset(cut?).max(start)) }
+    }
+
+    /// Removes the records from the offset `from` on, so that a follower fetches them again. Returns the new end.
+    pub fn cut_from(self: &Arc<Self>, from: Offset) -> MaybeFuture<Result<Offset, Unusable>> {
+        self.submit_as(Work::Rewrite, move |log, state| {
+            log.writer(state)?;
+            if from <= log.log_start_offset() {
+                log.restart_now(state, log.log_start_offset(), RemovalReason::Damage)?;
+            } else {
+                log.truncate(state, from, RemovalReason::Damage)?;
+            }
+            log.forget_removed_file();
+            Ok(log.log_end_offset())
+        })
+    }
+
+    /// Checks the batches in `range` of a segment, which then knows its holes. `range` must start at a batch. Waits for the disk.
+    pub(crate) fn check(&self, segment: &Arc<Segment>, range: Range<u32>) -> Result<(), ReadError> {
+        let (end_offset, end_position) = segment.tail();
+        let Some(map) = self.map_again(segment, end_position)? else { return Ok(()) };
+        let map = map.first(end_position as usize);
+        let base = segment.base_offset();
+        let failed = |error| self.read_failed(segment, error);
+
+        let options = ScanOptions {
+            verify_from: i64::MIN,
+            gaps: self.may_have_gaps(),
+            end_offset,
+            listed: segment.listed_end().and_then(|end| end.last_batch),
+            ..ScanOptions::known(base)
+        };
+        if range != (0..end_position) && check_part(segment, &map, range, options).map_err(failed)? {
+            return Ok(());
+        }
+
+        let rows = self.read_rows().map_err(failed)?;
+        let verdict = judge(&map, Scan::of_empty(base), Some(end_offset), self.evidence(&rows), |_| {})
+            .map_err(failed)?;
+        if segment.size_bytes() < end_position || !self.has_segment(segment) {
+            // A truncation has overwritten its end with zeros, or the rows are those of another segment.
+            return Ok(());
+        }
+
+        // A wrong entry in the index file can hide a batch.
+        if segment.is_sealed() && segment.size_bytes() == end_position {
+            if verdict.holes.is_empty() {
+                self.report_optional(self.correct_index(segment, verdict.intact.index));
+            }
+            segment.note_index_checked();
+        } else {
+            segment.indexes.offsets.write().distrust();
+        }
+
+        // ORDER: readers know the holes before they take the segment for checked.
+        self.note_holes(segment, verdict.holes);
+        segment.note_checked(0..end_position);
+        Ok(())
+    }
+
+    /// What a segment is judged against whose end is known.
+    pub(super) fn evidence<'a>(&self, rows: &'a Rows) -> Evidence<'a> {
+        Evidence {
+            rows,
+            log_start: self.log_start_offset().get(),
+            known_end: i64::MAX,
+            gaps: self.may_have_gaps(),
+            last_write: LastWrite::Complete,
+            verify_from: i64::MIN,
+            interval_bytes: self.config_ref().index_interval_bytes,
+        }
+    }
+
+    /// Records all holes of a segment, until it is removed.
+    pub(crate) fn note_holes(&self, segment: &Segment, holes: Vec<Hole>) {
+        if holes == segment.holes() {
+            return;
+        }
+        if let Some(Hole { offsets, reason, .. }) = holes.first() {
+            error!(partition = %self.partition(), from = offsets.start, until = offsets.end, reason, "records are damaged and not served");
+        }
+        segment.set_holes(holes);
+        self.log_dir().damaged.lock().insert(self.partition().clone());
+    }
+
+    /// Whether offsets may be missing, because the log is or was compacted.
+    pub(crate) fn may_have_gaps(&self) -> bool {
+        self.config_ref().cleanup_compact || self.cleaned_offset().is_some()
+    }
+}
+
+/// Checks the batches in `range`, unless another thread does so meanwhile. Returns whether they are good.
+fn check_part(segment: &Segment, map: &Map, range: Range<u32>, options: ScanOptions) -> io::Result<bool> {
+    // Before the lock, so that readers at other positions do not wait for this one's disk.
+    map.populate(range.start as usize..(range.end as usize + BATCH_HEADER_BYTES).min(map.len()))?;
+    let _alone = segment.begin_check();
+    let Some(range) = segment.unchecked(range) else { return Ok(true) };
+    let is_sound = is_sound(segment, map, &range, options)?;
+    if is_sound {
+        segment.note_checked(range);
+    }
+    Ok(is_sound)
+}
+
+/// Whether all batches in `range` of a segment are good, and the header after them continues them: no checksum covers base offsets, but that
+/// header shows whether the last batch has the right one. `options` are those for the whole segment.
+fn is_sound(segment: &Segment, map: &Map, range: &Range<u32>, options: ScanOptions) -> io::Result<bool> {
+    let base_offset = match (range.start, header_at(map, range.start)) {
+        (0, _) => options.base_offset,
+        (_, Some(first)) if first.base_offset >= options.base_offset => first.base_offset,
+        _ => return Ok(false),
+    };
+    let options = ScanOptions { base_offset, ..options };
+    let found = scan_from(&map.first(range.end as usize), range.start, options, |_, _| {})?;
+    let is_continued = if range.end as usize == map.len() {
+        options.gaps || found.end.offset == options.end_offset
+    } else {
+        header_at(map, range.end).is_some_and(|after| continues(&found, &after, options).is_ok())
+    };
+    let is_whole = found.stopped_by.is_none() && found.end.position == range.end;
+    Ok(is_whole && (is_continued || segment.has_hole_at(range.end)))
+}

@@ -1,0 +1,244 @@
+//! Appends batches: on the calling thread if possible, otherwise on a storage thread, in order.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use ketcd_base::debug;
+use ketcd_base::sys::host::writes_wait_for_disk;
+use ketcd_base::types::{LeaderEpoch, MaybeFuture, Millis, Producer};
+use ketcd_config::TopicConfig;
+use ketcd_protocol::records::batch::ProducedBatch;
+
+use super::validate::{self, ValidatedBatch};
+use crate::append_options::{AppendOptions, Origin, VerificationGuard};
+use crate::background::io_threads::Work;
+use crate::error::{AppendError, Unusable};
+use crate::log_dir::SHORT_OF_SPACE_BYTES;
+use crate::partition_log::Log;
+use crate::partition_log::writer::{AppendAttempt, AppendInfo, Writer};
+use crate::partition_log::writer_queue::{WriterGuard, WriterState};
+use crate::segment::step;
+
+/// After a delayed write, the log's writes run on a storage thread for this time.
+const AFTER_DELAY_MS: Millis = 1000;
+/// Smaller segments are extended too often to check each time whether Linux delays writes.
+const LARGE_BYTES: u32 = 16 << 20;
+
+/// The result of an append: the offsets, or the error.
+pub type AppendResult = Result<AppendInfo, AppendError>;
+
+impl Log {
+    /// Appends one record batch as leader of `leader_epoch` and assigns its offsets.
+    ///
+    /// `batch` is exactly one v2 batch as received: 61-byte header and records, compressed or not. The base offset and the leader epoch
+    /// are rewritten (both outside the CRC). With `message.timestamp.type=LogAppendTime`, or if the header's largest timestamp is wrong,
+    /// the timestamp, the attributes and the CRC are rewritten too. If `compression.type` differs from the batch's codec, the records are
+    /// compressed again.
+    ///
+    /// Appends take effect in the order of the calls, even if they complete in another order. The result is ready immediately unless the
+    /// file must be opened, extended or rolled first, the batch must be recompressed or is compressed and large, it is a coordinator's, or the
+    /// topic requires a sync (`ketcd.flush=ack`, `flush.messages`).
+    /// # Cost
+    /// One pass for the CRC, one over the records' lengths (decompressed first, unless `log.validation=header`), one write into the
+    /// page cache. No allocation for small batches.
+    pub fn append(
+        self: &Arc<Self>,
+        batch: impl Into<ProducedBatch>,
+        leader_epoch: LeaderEpoch,
+        options: AppendOptions,
+    ) -> MaybeFuture<AppendResult> {
+        self.append_and_unlock(batch.into(), leader_epoch, options, ())
+    }
+
+    /// As [`Log::append`], for a caller that holds `lock` until the batch has its place in the order. It is released before the write, which
+    /// blocks if the disk hangs.
+    pub fn append_and_unlock(
+        self: &Arc<Self>,
+        batch: ProducedBatch,
+        leader_epoch: LeaderEpoch,
+        options: AppendOptions,
+        lock: impl Sized,
+    ) -> MaybeFuture<AppendResult> {
+        let log_dir = match self.dir_for_append() {
+            Ok(log_dir) => log_dir,
+            Err(error) => return MaybeFuture::Ready(Err(error.into())),
+        };
+        let header = match validate::read_header(&batch) {
+            Ok(header) => header,
+            Err(error) => return MaybeFuture::Ready(Err(error)),
+        };
+
+        let records = batch.bytes;
+        let config = self.config_ref();
+        let time = validate::BrokerTime::read(&log_dir.clock, &config);
+        let now = time.agreed;
+        let mut batch = match validate::check_if_cheap(&records, header, &config, options, time) {
+            Some(Ok(batch)) => batch,
+            Some(Err(error)) => return MaybeFuture::Ready(Err(error)),
+            None => {
+                let appended = self.submit_as(Work::Check, move |log, state| {
+                    let config = log.config();
+                    let plain_bytes_max = validate::plain_bytes_max(&config);
+                    let mut batch =
+                        validate::check(&records, header, &config, options.origin, time, plain_bytes_max)?;
+                    log.append_blocking(state, &mut batch, leader_epoch, options, now)
+                });
+                return self.sync_if_required(appended, &config);
+            }
+        };
+
+        let blocking_append = move |mut batch: ValidatedBatch| {
+            move |log: &Arc<Self>, state: &mut WriterState| {
+                log.append_blocking(state, &mut batch, leader_epoch, options, now)
+            }
+        };
+        // Coordinators append under their locks, which must not be held while a disk hangs.
+        let guard = if matches!(options.origin, Origin::Client) { self.try_take_writer() } else { None };
+        let Some(mut guard) = guard else {
+            return self.sync_if_required(self.submit(blocking_append(batch)), &config);
+        };
+        drop(lock);
+
+        let outcome =
+            guard.with(|writer| writer.append(self, &mut batch, leader_epoch, options, now, &config));
+        let Some(AppendAttempt::Done(result)) = outcome else {
+            return self.sync_if_required(guard.continue_with(blocking_append(batch)), &config);
+        };
+        self.release_and_extend(guard, &config);
+        self.sync_if_required(MaybeFuture::Ready(result), &config)
+    }
+
+    /// Releases the writer after an append. If the active file is nearly full, it is extended before an append has to wait for that.
+    pub(super) fn release_and_extend(self: &Arc<Self>, mut guard: WriterGuard<'_>, config: &TopicConfig) {
+        let job = guard.with(|writer| {
+            let is_due = writer.segment.should_extend(writer.end.position, config.segment_bytes);
+            is_due.then(|| extension_job(self, writer, config))
+        });
+        drop(guard);
+
+        if let Some(job) = job.flatten() {
+            self.log_dir().storage.run(Work::Extend, job);
+        }
+    }
+
+    /// What the transaction coordinator must confirm before the next transactional batch of a producer; `None` if its transaction is
+    /// open in this log. `epoch` is the leader epoch of the append.
+    pub fn verification_guard(
+        self: &Arc<Self>,
+        producer: Producer,
+        epoch: LeaderEpoch,
+    ) -> MaybeFuture<Result<Option<VerificationGuard>, Unusable>> {
+        if let Err(hangs) = self.check_responsive() {
+            return MaybeFuture::Ready(Err(hangs));
+        }
+        let needed = move |writer: &mut Writer| writer.producers.verification_guard(producer, epoch);
+        match self.with_open_writer(needed) {
+            Some(guard) => MaybeFuture::Ready(Ok(guard)),
+            None => self.submit(move |log, state| log.writer(state).map(needed)),
+        }
+    }
+
+    /// Appends on a thread that may wait for the disk.
+    fn append_blocking(
+        self: &Arc<Self>,
+        state: &mut WriterState,
+        batch: &mut ValidatedBatch,
+        epoch: LeaderEpoch,
+        options: AppendOptions,
+        now: Millis,
+    ) -> AppendResult {
+        let config = self.config();
+        let writer = self.writer(state)?;
+        let mut attempt = writer.append(self, batch, epoch, options, now, &config);
+        if matches!(attempt, AppendAttempt::NoRoom) {
+            batch.header.base_offset = writer.end.offset;
+            writer.make_room(self, &batch.header, batch.batch.len(), now, &config)?;
+            attempt = writer.append(self, batch, epoch, options, now, &config);
+        }
+        let AppendAttempt::Done(result) = attempt else {
+            // The batch does not fit into a new segment either.
+            return Err(AppendError::LargerThanSegment {
+                size_bytes: batch.batch.len(),
+                max_bytes: config.segment_bytes,
+            });
+        };
+
+        if config.flush_ack && result.is_ok() {
+            // The client may be gone, and with it the result that waits for a sync. Consumers get the record only after one.
+            drop(self.flush());
+        }
+        result
+    }
+
+    /// Delays the result until the batch is synced, if the topic requires it.
+    pub(super) fn sync_if_required<T: Send + 'static>(
+        self: &Arc<Self>,
+        step: MaybeFuture<Result<T, AppendError>>,
+        config: &TopicConfig,
+    ) -> MaybeFuture<Result<T, AppendError>> {
+        if !config.flush_ack && config.flush_messages.is_none() {
+            return step;
+        }
+
+        match step {
+            MaybeFuture::Ready(Ok(info)) if self.is_flush_due() => {
+                self.flush().map(move |synced| synced.map(|()| info).map_err(Into::into))
+            }
+            MaybeFuture::Ready(done) => MaybeFuture::Ready(done),
+            MaybeFuture::Pending(appended) => {
+                let log = Arc::clone(self);
+                MaybeFuture::Pending(Box::pin(async move {
+                    let info = appended.await?;
+                    if log.is_flush_due() {
+                        log.flush().await?;
+                    }
+                    Ok(info)
+                }))
+            }
+        }
+    }
+
+    /// Keeps the log's writes off the threads that serve connections for a while: Linux delays them, or soon will.
+    pub(crate) fn note_delayed_writes(&self) {
+        let until = self.log_dir().clock.elapsed_ms().saturating_add(AFTER_DELAY_MS);
+        self.writes.delayed_until_ms.store(until, Ordering::Relaxed);
+    }
+
+    /// Whether a write was delayed a short time ago.
+    pub(crate) fn are_writes_delayed(&self) -> bool {
+        let until = self.writes.delayed_until_ms.load(Ordering::Relaxed);
+        until > 0 && self.log_dir().clock.elapsed_ms() < until
+    }
+
+    /// Whether an append must wait for a sync now (`UnifiedLog.append`). This stays so until the sync is done: a repeated batch waits too.
+    fn is_flush_due(&self) -> bool {
+        let config = self.config_ref();
+        let unsynced = self.log_end_offset().get().saturating_sub(self.recovery_point().get());
+        let most = config.flush_messages.map_or(i64::MAX, |most| i64::try_from(most).unwrap_or(i64::MAX));
+        config.flush_ack || unsynced >= most
+    }
+}
+
+/// The job that extends the active file ahead of time.
+fn extension_job(log: &Arc<Log>, writer: &Writer, config: &TopicConfig) -> impl FnOnce() + Send + use<> {
+    let segment = Arc::clone(&writer.segment);
+    let position = writer.end.position;
+    let capacity = config.segment_bytes;
+    let log = Arc::clone(log);
+    let preallocate = config.preallocate;
+
+    move || {
+        let log_dir = log.log_dir();
+        if position > LARGE_BYTES && writes_wait_for_disk() {
+            log.note_delayed_writes();
+        }
+
+        // A full disk is reported by the append that needs the space, not here.
+        let free = log_dir.check_space(u64::from(step(position))).unwrap_or_default();
+        let capacity = if free > 0 { capacity } else { position };
+        let reserves = preallocate || free < SHORT_OF_SPACE_BYTES;
+        if let Err(error) = segment.extend(position, 0, capacity, reserves) {
+            debug!(%error, "a segment cannot be extended ahead of time");
+        }
+    }
+}

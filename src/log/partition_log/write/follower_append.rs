@@ -1,0 +1,251 @@
+//! Appends of a follower: the log gets the leader's batches unchanged (rules F5 and F8, KIP-101).
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ketcd_base::types::mutation::{Mutation, mutated};
+use ketcd_base::types::{LeaderEpoch, MaybeFuture, Millis, Offset};
+use ketcd_config::TopicConfig;
+use ketcd_protocol::records::batch::{self, BATCH_HEADER_BYTES, BatchHeader};
+
+use crate::error::AppendError;
+use crate::format::empty::empty_batch;
+use crate::format::offset;
+use crate::log_dir::offset_checkpoints::Checkpoint;
+use crate::partition_log::Log;
+use crate::partition_log::writer::Writer;
+use crate::partition_log::writer_queue::WriterState;
+use crate::removal_reason::RemovalReason;
+use crate::segment::list::Notes;
+
+impl Log {
+    /// Appends the leader's batches unchanged, with their offsets and epochs: all of them, or those before the first invalid one.
+    /// Offsets that compaction removed at the leader are missing here too.
+    ///
+    /// An empty log also accepts a batch that begins before the log start offset and ends after it: the leader's records were deleted up to
+    /// the middle of that batch. The log start offset does not change.
+    ///
+    /// Completes immediately, like [`Log::append`], unless the file must be opened, extended or rolled first. With `ketcd.flush=ack` or a
+    /// due `flush.messages` it completes after the sync: only then may the leader learn the new end.
+    ///
+    /// Errors: [`AppendError::Corrupt`], [`AppendError::NotContiguous`] if a batch begins before the log's end,
+    /// [`AppendError::StaleLeaderEpoch`] if epochs go down or exceed `current_epoch`; [`AppendError::Unusable`].
+    pub fn append_as_follower(
+        self: &Arc<Self>,
+        records: Bytes,
+        current_epoch: LeaderEpoch,
+    ) -> MaybeFuture<Result<(), AppendError>> {
+        self.append_as_follower_and_unlock(records, current_epoch, ())
+    }
+
+    /// As [`Log::append_as_follower`], for a caller that holds a lock: see [`Log::append_and_unlock`].
+    pub fn append_as_follower_and_unlock(
+        self: &Arc<Self>,
+        records: Bytes,
+        current_epoch: LeaderEpoch,
+        lock: impl Sized,
+    ) -> MaybeFuture<Result<(), AppendError>> {
+        let now = match self.dir_for_append() {
+            Ok(log_dir) => log_dir.clock.latest_ms(),
+            Err(error) => return MaybeFuture::Ready(Err(error.into())),
+        };
+
+        let mut incoming = Incoming::of(&records, current_epoch);
+        let config = self.config_ref();
+        let Some(mut guard) = self.try_take_writer() else {
+            return self.sync_if_required(
+                self.submit(move |log, state| incoming.write_all(log, state, now)),
+                &config,
+            );
+        };
+        drop(lock);
+
+        let step = match guard.with(|writer| incoming.write_while_room(self, writer, &config, now)) {
+            Some(Ok(true)) => {
+                self.release_and_extend(guard, &config);
+                MaybeFuture::Ready(Ok(()))
+            }
+            Some(Err(error)) => return MaybeFuture::Ready(Err(error)),
+            Some(Ok(false)) | None => {
+                guard.continue_with(move |log, state| incoming.write_all(log, state, now))
+            }
+        };
+        self.sync_if_required(step, &config)
+    }
+
+    /// [`Log::append_as_follower`] for callers that hold the log's writer.
+    pub(crate) fn append_here(
+        self: &Arc<Self>,
+        state: &mut WriterState,
+        records: Bytes,
+        epoch: LeaderEpoch,
+    ) -> Result<(), AppendError> {
+        Incoming::of(&records, epoch).write_all(self, state, self.log_dir().clock.latest_ms())
+    }
+
+    /// Raises the log start offset to `to`, at most to the high watermark, for a follower (rule F8) or an eviction. Whole segments are
+    /// deleted soon after. Runs on the log's queue, also if the result is dropped; after a failure, the next response of the leader repeats
+    /// it.
+    pub fn raise_log_start(self: &Arc<Self>, to: Offset, reason: RemovalReason) -> MaybeFuture<()> {
+        let to = to.min(self.high_watermark());
+        if to <= self.log_start_offset() {
+            return MaybeFuture::Ready(());
+        }
+        // Many logs may get here concurrently, and each write of the offsets would take two syncs.
+        self.submit(move |log, state| log.begin_later(state, to, reason)).map(drop)
+    }
+
+    /// The end offset that counts for the high watermark: the log end, or with `ketcd.flush=ack` the end of the synced records.
+    pub fn durable_end_offset(&self) -> Offset {
+        let end = self.log_end_offset();
+        if self.config_ref().flush_ack { end.min(self.recovery_point()) } else { end }
+    }
+}
+
+/// Batches from the leader that are not appended yet.
+struct Incoming {
+    /// The valid batches before the first invalid one.
+    batches: VecDeque<(BatchHeader, Bytes)>,
+    first_error: Option<AppendError>,
+    current_epoch: LeaderEpoch,
+}
+
+impl Incoming {
+    fn of(records: &Bytes, current_epoch: LeaderEpoch) -> Self {
+        let mut incoming = Self { batches: VecDeque::new(), first_error: None, current_epoch };
+        for item in batch::split(records) {
+            match item.and_then(|(header, bytes)| header.verify_crc(&bytes).map(|()| (header, bytes))) {
+                Ok(sound) => incoming.batches.push_back(sound),
+                Err(error) => {
+                    incoming.first_error = Some(AppendError::Corrupt(error));
+                    break;
+                }
+            }
+        }
+        incoming
+    }
+
+    /// Appends batches as long as this does not wait for a disk. `Ok(false)`: some are left.
+    fn write_while_room(
+        &mut self,
+        log: &Arc<Log>,
+        writer: &mut Writer,
+        config: &TopicConfig,
+        now: Millis,
+    ) -> Result<bool, AppendError> {
+        if log.would_outdate_clean_copy(self.current_epoch) {
+            return Ok(false);
+        }
+
+        while let Some((header, bytes)) = self.batches.front() {
+            let continues = header.base_offset == writer.end.offset;
+            if !continues || !writer.has_room(header, bytes.len(), now, config) {
+                return Ok(false);
+            }
+            self.check_epoch(log, header)?;
+            write(log, writer, header, bytes, config)?;
+            self.batches.pop_front();
+        }
+        self.first_error.take().map_or(Ok(true), Err)
+    }
+
+    /// Appends the remaining batches. May wait for the disk.
+    fn write_all(mut self, log: &Arc<Log>, state: &mut WriterState, now: Millis) -> Result<(), AppendError> {
+        let config = log.config();
+        let knew_end = log.is_recovered();
+        let end = log.writer(state)?.end.offset;
+        if !knew_end
+            && let Some((first, _)) = self.batches.front()
+            && first.base_offset != end
+        {
+            // The records were fetched from an end that recovery did not find: this is no gap of the leader's log.
+            let expected = offset(end);
+            let got = offset(first.base_offset);
+            return Err(AppendError::NotContiguous { expected, got });
+        }
+
+        if log.would_outdate_clean_copy(self.current_epoch) {
+            log.forget_clean_copy()?;
+        }
+
+        while let Some((header, bytes)) = self.batches.pop_front() {
+            self.check_epoch(log, &header)?;
+            let (header, bytes) = from_log_end(header, bytes, log.log_end_offset().get());
+            admit_offset(log, state, &header)?;
+            let writer = log.writer(state)?;
+            writer.make_room(log, &header, bytes.len(), now, &config)?;
+            write(log, writer, &header, &bytes, &config)?;
+        }
+        self.first_error.map_or(Ok(()), Err)
+    }
+
+    fn check_epoch(&self, log: &Log, header: &BatchHeader) -> Result<(), AppendError> {
+        let got = LeaderEpoch(header.partition_leader_epoch);
+        let latest = log.latest_epoch().unwrap_or(LeaderEpoch(-1));
+        if (got < latest || got > self.current_epoch) && !mutated(Mutation::F5Blind) {
+            return Err(AppendError::StaleLeaderEpoch { latest, got });
+        }
+        Ok(())
+    }
+}
+
+fn write(
+    log: &Arc<Log>,
+    writer: &mut Writer,
+    header: &BatchHeader,
+    bytes: &Bytes,
+    config: &TopicConfig,
+) -> Result<(), AppendError> {
+    let (head, body) = bytes.split_at(BATCH_HEADER_BYTES.min(bytes.len()));
+    writer.write(log, header, head, body, config)
+}
+
+/// A leader that has given up damaged records covers them with one empty batch, of whose offsets this log may have the first.
+fn from_log_end(header: BatchHeader, bytes: Bytes, end: i64) -> (BatchHeader, Bytes) {
+    if header.record_count > 0
+        || header.has_producer_id()
+        || !(header.base_offset + 1..header.next_offset()).contains(&end)
+    {
+        return (header, bytes);
+    }
+    let rest = empty_batch(end, header.next_offset(), header.partition_leader_epoch);
+    BatchHeader::parse(&rest).map_or((header, bytes), |header| (header, rest.into()))
+}
+
+/// Prepares the log for a batch that does not begin at the log's end, or refuses the batch.
+fn admit_offset(log: &Arc<Log>, state: &mut WriterState, header: &BatchHeader) -> Result<(), AppendError> {
+    let writer = log.writer(state)?;
+    let end = writer.end.offset;
+    let segment = writer.segment.base_offset();
+
+    if header.base_offset > end {
+        note_gap(log)?;
+        // Offsets in a segment are stored relative to its first one (`LogSegment.canConvertToRelativeOffset`).
+        if header.last_offset() - segment > i64::from(i32::MAX) {
+            log.begin_after_gap(state, header.base_offset)?;
+        }
+    } else if header.base_offset < end {
+        let is_empty = log.log_start_offset().get() == end;
+        if !is_empty || header.last_offset() < end {
+            let expected = offset(end);
+            let got = offset(header.base_offset);
+            return Err(AppendError::NotContiguous { expected, got });
+        }
+        log.begin_within(state, header.base_offset)?;
+    }
+    Ok(())
+}
+
+/// Stores on disk that this log may have gaps, as the cleaner does. Otherwise recovery would treat a gap as damage.
+fn note_gap(log: &Log) -> Result<(), AppendError> {
+    if log.cleaned_offset().is_none() {
+        let partition = log.partition().clone();
+        let start = log.log_start_offset().get();
+        log.append_notes(Notes { cleaned: Some(start), ..Notes::default() });
+        log.log_dir().store(Checkpoint::Cleaner, move |offsets| {
+            offsets.entry(partition.clone()).or_insert(start);
+        })?;
+    }
+    Ok(())
+}

@@ -1,0 +1,359 @@
+//! Deletes old records: by age, by size, by DeleteRecords. Never above the high watermark, never bytes that a reader holds (rule S3).
+//!
+//! A tiered log deletes only what lies before its start. Its leader applies the retention to both tiers, and raises that start (rule R2).
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use ketcd_base::types::{MaybeFuture, Millis, Offset};
+use ketcd_base::warn;
+use ketcd_config::TopicConfig;
+
+use crate::background::io_threads::Work;
+use crate::error::{ReadError, Unusable};
+use crate::format::file_names::SegmentFile;
+use crate::log_dir::offset_checkpoints::Checkpoint;
+use crate::partition_log::Log;
+use crate::partition_log::recovery::open::{first_offset, remove_files};
+use crate::partition_log::writer_queue::WriterState;
+use crate::removal_reason::RemovalReason;
+use crate::segment::Segment;
+use crate::segment::list::Notes;
+use crate::segment::scan::{ScanOptions, scan_from};
+
+impl Log {
+    /// Whether this log has all settings that etcd has now.
+    pub async fn has_current_settings(&self) -> bool {
+        let confirmation = self.log_dir().confirm_settings();
+        confirmation.await.is_ok()
+    }
+
+    /// Deletes whole segments that the topic's retention no longer keeps, as of `now` on the wall clock. Returns how many.
+    pub fn apply_retention(self: &Arc<Self>, now: Millis) -> MaybeFuture<Result<usize, Unusable>> {
+        self.submit_as(Work::Rewrite, move |log, state| log.retain(state, now))
+    }
+
+    /// Deletes the records before `before`: the log start offset moves immediately, and housekeeping then deletes whole segments.
+    /// Returns the new log start offset once it is on the disk. On a full disk it is stored later, as with Kafka.
+    ///
+    /// Errors: [`ReadError::OffsetOutOfRange`] if `before` is above the high watermark.
+    pub fn delete_records_before(
+        self: &Arc<Self>,
+        before: Offset,
+        who: &str,
+    ) -> MaybeFuture<Result<Offset, ReadError>> {
+        if let Err(hangs) = self.check_responsive() {
+            return MaybeFuture::Ready(Err(hangs.into()));
+        }
+
+        let reason = RemovalReason::DeleteRecords { who: who.to_owned() };
+        let raised = self.submit(move |log, state| {
+            log.writer(state)?;
+            if before > log.high_watermark() {
+                let start = log.log_start_offset();
+                let end = log.high_watermark();
+                return Err(ReadError::OffsetOutOfRange { offset: before.get(), start, end });
+            }
+            if before > log.log_start_offset() {
+                log.begin_later(state, before, reason)?;
+            }
+            // An earlier request may have raised the offset, and still wait for the disk.
+            Ok((log.log_start_offset(), log.store_log_start()))
+        });
+
+        MaybeFuture::Pending(Box::pin(async move {
+            let (start, stored) = raised.await?;
+            match stored.await {
+                Ok(()) | Err(Unusable::DiskFull { .. }) => Ok(start),
+                Err(error) => Err(error.into()),
+            }
+        }))
+    }
+
+    /// Stores the log start offset together with those of other logs.
+    fn store_log_start(self: &Arc<Self>) -> MaybeFuture<Result<(), Unusable>> {
+        let log = Arc::clone(self);
+        let directory_id = self.directory_id();
+        self.log_dir().store_soon(Checkpoint::LogStart, move |offsets| {
+            // A move takes the offset along. It is read only now, because the log may have restarted at another one.
+            if log.directory_id() == directory_id && !log.is_removed() {
+                offsets.insert(log.partition().clone(), log.log_start_offset().get());
+            }
+        })
+    }
+
+    /// Raises the log start offset in memory. Housekeeping writes the offsets of all logs together.
+    pub(crate) fn begin_later(
+        self: &Arc<Self>,
+        state: &mut WriterState,
+        start: Offset,
+        reason: RemovalReason,
+    ) -> Result<(), Unusable> {
+        self.writer(state)?;
+        let is_follower = matches!(reason, RemovalReason::LeaderStart { .. });
+        let permit = self.permit(reason, self.log_start_offset().get()..start.get())?;
+        self.set_log_start(&permit, start.get());
+        self.append_notes(Notes { log_start: Some(self.log_start_offset().get()), ..Notes::default() });
+        self.change_epochs(|epochs| epochs.truncate_from_start(start.get()));
+        if self.config_ref().remote_storage_enable {
+            // The disk may be small. After a failure, the next retention check tries again.
+            let _ = self.retain(state, self.log_dir().clock.earliest_ms());
+
+            // Only the leader closes segments in order to copy them, so a follower's would keep its evicted records until it is full.
+            if is_follower && self.begins_in_active_segment() {
+                self.writer(state)?.roll(self, &self.config())?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the first segment has records before the log start offset.
+    pub fn begins_inside_segment(&self) -> bool {
+        self.segments().is_some_and(|all| first_offset(&all) < self.log_start_offset())
+    }
+
+    /// Whether the log start offset lies in the first segment, and the log has fewer records after it than that segment has before it.
+    pub fn is_mostly_deleted(&self) -> bool {
+        let Some(segments) = self.segments() else { return false };
+        let start = self.log_start_offset().get();
+        let deleted = start - first_offset(&segments).get();
+        let remaining = self.log_end_offset().get() - start;
+        remaining < deleted && !self.has_deleted_segments()
+    }
+
+    /// Deletes the segments before the log start offset without waiting for the next retention check.
+    pub(crate) fn free_space(self: &Arc<Self>) {
+        let start = self.log_start_offset().get();
+        let is_deleted = |segment: &Arc<Segment>| segment.size_bytes() > 0 && segment.end_offset() <= start;
+        let has_one = self.segments().is_some_and(|all| all.first().is_some_and(is_deleted));
+        if has_one || self.has_deleted_segments() {
+            // After a failure, the next round of housekeeping tries again.
+            drop(self.submit_as(Work::Rewrite, Self::delete_segments_before_start));
+        }
+    }
+
+    fn begins_in_active_segment(&self) -> bool {
+        let segments = self.segments_ref();
+        let active = segments.as_ref().and_then(|all| all.last());
+        active.is_some_and(|active| active.base_offset() < self.log_start_offset().get())
+    }
+
+    /// Whether an open log has segments before its start offset.
+    pub(crate) fn has_deleted_segments(&self) -> bool {
+        let segments = self.segments_ref();
+        let second = segments.as_ref().and_then(|all| all.get(1));
+        second.is_some_and(|second| second.base_offset() <= self.log_start_offset().get())
+    }
+
+    /// Whether [`Log::apply_retention`] could find something to delete at `now`. Touches no file, also if the log is closed.
+    pub(crate) fn is_retention_due(&self, now: Millis) -> bool {
+        let config = self.config_ref();
+        let segments = self.segments_ref();
+        let first =
+            segments.as_ref().and_then(|all| all.first()?.largest_timestamp()).filter(|first| *first >= 0);
+        let first = first.unwrap_or_else(|| self.first_largest_timestamp.load(Ordering::Relaxed));
+        let is_too_large = config.retention_bytes.is_some_and(|most| self.size_bytes() > most);
+        let is_too_old = config.retention_ms.is_some_and(|most| now.saturating_sub(first) > most);
+        // The active segment may have only records before the start, for example if the leader has removed them first.
+        let has_records = self.log_end_offset() > self.log_start_offset() || self.size_bytes() > 0;
+        self.is_recovered()
+            && (self.has_deleted_segments()
+                || (applies_retention(&config) && has_records && (is_too_large || is_too_old)))
+    }
+
+    /// Stores the first segment's largest timestamp for [`Log::is_retention_due`]. Waits for the disk.
+    pub(crate) fn note_first_timestamp(&self) {
+        let first = self.segments().and_then(|all| all.first().cloned());
+        // An empty segment may get records later, and one that cannot be read may be readable later: check them each time.
+        let first = first.filter(|first| first.size_bytes() > 0).map(|first| self.last_written_of(&first));
+        let first = first.filter(|first| *first != Millis::MAX);
+        self.first_largest_timestamp.store(first.unwrap_or(Millis::MIN), Ordering::Relaxed);
+    }
+
+    fn retain(self: &Arc<Self>, state: &mut WriterState, now: Millis) -> Result<usize, Unusable> {
+        let deleted = self.delete_segments(state, &self.config(), now);
+        if let Err(error) = &deleted {
+            warn!(partition = %self.partition(), %error, "old segments cannot be deleted");
+        }
+        self.note_first_timestamp();
+        deleted
+    }
+
+    /// Deletes only the segments before the log start offset, which needs no confirmed settings (rule S16).
+    pub(crate) fn delete_segments_before_start(
+        self: &Arc<Self>,
+        state: &mut WriterState,
+    ) -> Result<usize, Unusable> {
+        let unlimited =
+            TopicConfig { retention_ms: None, retention_bytes: None, ..TopicConfig::clone(&self.config()) };
+        self.delete_segments(state, &unlimited, Millis::MIN)
+    }
+
+    fn delete_segments(
+        self: &Arc<Self>,
+        state: &mut WriterState,
+        config: &TopicConfig,
+        now: Millis,
+    ) -> Result<usize, Unusable> {
+        let writer = self.writer(state)?;
+        let Some(segments) = self.segments() else { return Ok(0) };
+        let count = self.deletable(&segments, config, now);
+        if count == 0 {
+            return Ok(0);
+        }
+        // If the active segment is deleted too, the log needs a new one first (`UnifiedLog.deleteSegments`). Without it the others are still
+        // deleted: that may free the space or the inode that it needs.
+        let rolled = if count == segments.len() { writer.roll(self, config) } else { Ok(()) };
+        if rolled.is_err() && (count == 1 || self.log_dir().check().is_err()) {
+            return rolled.map(|()| 0);
+        }
+        let Some(segments) = self.segments() else { return Ok(0) };
+        let (deleted, kept) = segments.split_at(count.min(segments.len().saturating_sub(1)));
+        let start = first_offset(kept).get();
+        debug_assert!(start <= self.high_watermark().get(), "retention removes uncommitted records");
+        let permit =
+            self.permit(self.reason_to_delete(deleted, config, now), self.log_start_offset().get()..start)?;
+
+        // ORDER: readers stop finding the segments before their files are removed.
+        self.set_log_start(&permit, start);
+        self.set_segments(Some(kept.to_vec()));
+        self.change_epochs(|epochs| epochs.truncate_from_start(self.log_start_offset().get()));
+        let [records, indexes @ ..] = SegmentFile::ALL;
+        for (at, segment) in deleted.iter().enumerate() {
+            if let Err(error) = remove_files(self, &permit, segment.base_offset(), &[records]) {
+                // The next check begins with this segment. A file left before a gap would look like the end of the log after a crash.
+                self.set_segments(Some(segments.iter().skip(at).cloned().collect()));
+                return Err(self.log_dir().write_error("deletion of a segment", error));
+            }
+            self.size_bytes.fetch_sub(u64::from(segment.size_bytes()), Ordering::Relaxed);
+            if let Err(error) = remove_files(self, &permit, segment.base_offset(), &indexes) {
+                warn!(partition = %self.partition(), %error, "an index of a deleted segment cannot be removed");
+            }
+        }
+        self.report_optional(self.remove_outdated_snapshots());
+        rolled.map(|()| deleted.len())
+    }
+
+    fn reason_to_delete(&self, deleted: &[Arc<Segment>], config: &TopicConfig, now: Millis) -> RemovalReason {
+        let start = self.log_start_offset().get();
+        let with_records =
+            deleted.iter().filter(|segment| segment.size_bytes() > 0 && segment.end_offset() > start);
+        match with_records.map(|segment| self.last_written_of(segment)).max() {
+            Some(newest) => {
+                RemovalReason::of_retention(config, now.saturating_sub(newest), self.size_bytes())
+            }
+            None => RemovalReason::Unused,
+        }
+    }
+
+    /// How many of the first segments may be deleted (`UnifiedLog.deleteOldSegments`).
+    fn deletable(&self, segments: &[Arc<Segment>], config: &TopicConfig, now: Millis) -> usize {
+        let start = self.log_start_offset().get();
+        let high_watermark = self.high_watermark().get();
+        let excess = config.retention_bytes.map_or(0, |most| self.size_bytes().saturating_sub(most));
+        let mut excess = if applies_retention(config) { excess } else { 0 };
+
+        // As in Kafka, the active segment otherwise stays even if all its records are deleted.
+        let is_space_scarce = config.remote_storage_enable || self.log_dir().is_full();
+
+        // Lost records have no age, and other replicas may have them. They are deleted only with a later segment that has records.
+        let lacks_records = |segment: &Segment| segment.has_holes() && segment.end_offset() > start;
+        let mut count = 0;
+        for (at, segment) in segments.iter().enumerate() {
+            let size = u64::from(segment.size_bytes());
+            let is_active = at + 1 == segments.len();
+            if size == 0 && lacks_records(segment) {
+                continue;
+            }
+            // A segment that compaction emptied has no records to keep.
+            let is_hollow = size == 0 && !is_active && applies_retention(config);
+            if (size == 0 && !is_hollow) || segment.end_offset() > high_watermark {
+                break;
+            }
+
+            let before_start = (!is_active || is_space_scarce) && segment.end_offset() <= start;
+            let too_large = excess > 0 && excess >= size;
+            if !before_start && !too_large && !is_hollow && !self.is_too_old(segment, config, now) {
+                break;
+            }
+            excess = excess.saturating_sub(size);
+            if !lacks_records(segment) && (size > 0 || count == at) {
+                count = at + 1;
+            }
+        }
+
+        count
+    }
+
+    fn is_too_old(&self, segment: &Arc<Segment>, config: &TopicConfig, now: Millis) -> bool {
+        let Some(retention_ms) = config.retention_ms else { return false };
+        let is_old = |written: Millis| now.saturating_sub(written) > retention_ms;
+        applies_retention(config)
+            && is_old(self.last_written_of(segment))
+            && is_old(self.confirm_last_written(segment))
+    }
+
+    /// As [`Log::last_written_of`], but does not believe a time index alone, which may be cut or zeroed (rule S6).
+    fn confirm_last_written(&self, segment: &Arc<Segment>) -> Millis {
+        if segment.listed_end().is_none() {
+            match self.largest_timestamp_after_index(segment) {
+                Ok(found) => segment.set_largest_timestamp(found.max(self.largest_timestamp_of(segment))),
+                // Retention must go on.
+                Err(ReadError::Damaged { .. }) => {}
+                Err(_) => return Millis::MAX,
+            }
+        }
+        self.last_written_of(segment)
+    }
+
+    /// Reads the batches from the last entry of the time index on. If they end early, the segment then knows its holes.
+    fn largest_timestamp_after_index(&self, segment: &Arc<Segment>) -> Result<Millis, ReadError> {
+        let base = segment.base_offset();
+        let size = segment.size_bytes();
+        let last = self.last_time_entry(segment, |_| true)?.map_or(0, |entry| entry.relative_offset);
+        let map = self.retry(|| segment.map(size, size))?;
+        let position = self.retry(|| segment.position_of(&map, base + i64::from(last)))?;
+
+        let found = scan_from(&map.first(size as usize), position, ScanOptions::known(base), |_, _| {});
+        let end = found.map_err(|error| self.read_failed(segment, error))?.end;
+        if end.position < size || (end.offset < segment.end_offset() && !self.may_have_gaps()) {
+            self.check(segment, 0..size)?;
+        }
+        Ok(end.largest.0)
+    }
+
+    /// The time from which a segment ages: its largest timestamp or, if its records have no timestamps, the last write of its file
+    /// (`LogSegment.largestTimestamp`). Waits for the disk.
+    pub(crate) fn last_written_of(&self, segment: &Arc<Segment>) -> Millis {
+        let largest = self.largest_timestamp_of(segment);
+        if largest >= 0 {
+            return largest;
+        }
+        let path = SegmentFile::Log.path(&self.directory(), segment.base_offset());
+        // A segment without a file time does not age: a disk error must not cause a deletion.
+        self.log_dir().volume.modified_ms(&path).ok().flatten().unwrap_or(Millis::MAX)
+    }
+
+    /// The largest timestamp in a segment, from its time index if it has no row. -1 if it has none; [`Millis::MAX`] if it cannot be read now,
+    /// so that the segment does not look old. Waits for the disk.
+    pub(crate) fn largest_timestamp_of(&self, segment: &Arc<Segment>) -> Millis {
+        if let Some(timestamp) = segment.largest_timestamp() {
+            return timestamp;
+        }
+        if segment.size_bytes() == 0 {
+            return -1;
+        }
+
+        let timestamp = self.read_last_timestamp(segment).or_else(|| {
+            // This rebuilds the index.
+            let last = self.last_time_entry(segment, |_| true).ok()?;
+            Some(last.map_or(-1, |entry| entry.timestamp))
+        });
+        timestamp.inspect(|timestamp| segment.set_largest_timestamp(*timestamp)).unwrap_or(Millis::MAX)
+    }
+}
+
+/// Whether the log itself deletes segments by age and size.
+const fn applies_retention(config: &TopicConfig) -> bool {
+    config.cleanup_delete && !config.remote_storage_enable
+}

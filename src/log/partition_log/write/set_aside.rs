@@ -1,0 +1,216 @@
+//! Keeps the records of a log as a stray, where a truncation would remove what may be their last copy.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use ketcd_base::types::{LeaderEpoch, MaybeFuture, Offset, TopicId, random};
+use ketcd_base::warn;
+
+use crate::background::io_threads::Work;
+use crate::error::{FileError, Unusable};
+use crate::format::file_names::{DELETE_DIRECTORY_SUFFIX, SegmentFile, aside_directory_name};
+use crate::format::leader_epochs::Epochs;
+use crate::format::offset;
+use crate::log_dir::offset_checkpoints::Checkpoint;
+use crate::log_dir::on_disk::{write_epochs, write_topic_id};
+use crate::log_dir::strays::{SetAside, extent_on_disk, keep};
+use crate::partition_log::Log;
+use crate::partition_log::recovery::open::create;
+use crate::partition_log::recovery::repair;
+use crate::partition_log::writer::Writer;
+use crate::partition_log::writer_queue::WriterState;
+use crate::producers::transactions::OngoingTransactions;
+use crate::removal_reason::RemovalReason;
+use crate::segment::listing::Listing;
+use crate::segment::scan::map_segment;
+
+/// The name of the operation [`Log::set_aside`] in error messages.
+const KEEP: &str = "keeping a log as a stray";
+
+/// Why a log is kept although its topic exists.
+const LEADER_LACKS_RECORDS: &str = "the leader lacks committed records";
+
+/// What is known about the records of a follower that its leader lacks (rule F3).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Diverged {
+    /// The leader of this epoch has all records that were acknowledged with acks=all.
+    Uncommitted { epoch: LeaderEpoch },
+    /// The winner of this election may have lacked such records.
+    MaybeAcknowledged { election: LeaderEpoch },
+}
+
+impl Log {
+    /// As [`Log::restart_at`], but keeps the old log as a stray: the leader was elected without its committed records, and this may be their
+    /// last copy. An operator can make a topic of it.
+    pub fn set_aside(self: &Arc<Self>, at: Offset) -> MaybeFuture<Result<(), Unusable>> {
+        self.submit_as(Work::Rewrite, move |log, state| {
+            log.rewrite(state, KEEP, |writer| log.restart_keeping_stray(writer, at))
+        })
+    }
+
+    /// Truncates the log to `end`, for a follower whose log diverges from its leader's. If compaction removed records because of newer ones that
+    /// are truncated now, the log would lack keys that the leader has. Then it is kept as a stray and begins again, empty, at its log start:
+    /// everything is copied from the leader. If the leader's log begins elsewhere, rule F8 applies.
+    pub fn truncate_diverged(
+        self: &Arc<Self>,
+        end: Offset,
+        records: Diverged,
+    ) -> MaybeFuture<Result<(), Unusable>> {
+        self.submit_as(Work::Rewrite, move |log, state| log.truncate_or_keep(state, end, records))
+    }
+
+    fn truncate_or_keep(
+        self: &Arc<Self>,
+        state: &mut WriterState,
+        end: Offset,
+        records: Diverged,
+    ) -> Result<(), Unusable> {
+        self.writer(state)?;
+        let cleaned = self.cleaned_offset();
+        if cleaned.is_none_or(|cleaned| cleaned <= end.get()) {
+            let reason = match records {
+                Diverged::Uncommitted { epoch } => {
+                    RemovalReason::Divergence { epoch, high_watermark: self.high_watermark() }
+                }
+                Diverged::MaybeAcknowledged { election } => {
+                    let copied = self.copy_to_stray(end.max(self.log_start_offset()), election);
+                    RemovalReason::SetAside {
+                        stray: copied.map_err(|error| self.log_dir().write_error(KEEP, error))?,
+                    }
+                }
+            };
+            return self.truncate(state, end, reason);
+        }
+
+        warn!(partition = %self.partition(), %end, cleaned, "the log was compacted beyond the end of the truncation: it is copied from the leader again");
+        let begin = end.min(self.log_start_offset());
+        self.rewrite(state, KEEP, |writer| self.restart_keeping_stray(writer, begin))
+    }
+
+    /// Makes a stray of the first damaged segment and the later ones, if the log has no record since `election`. Call it before they are cut: the
+    /// winner may lack their intact records.
+    pub fn copy_damaged_to_stray(
+        self: &Arc<Self>,
+        election: LeaderEpoch,
+    ) -> MaybeFuture<Result<(), Unusable>> {
+        self.submit_as(Work::Rewrite, move |log, state| {
+            let damaged = match state {
+                WriterState::Damaged(error) => match &**error {
+                    Unusable::Corrupt(hole) => Some(offset(hole.segment)),
+                    _ => None,
+                },
+                _ => log.holes().first().map(|hole| offset(hole.segment)),
+            };
+            let Some(base) = damaged else { return Ok(()) };
+            log.link_to_stray(base, election).map_err(|error| log.log_dir().write_error(KEEP, error))
+        })
+    }
+
+    fn link_to_stray(&self, base: Offset, election: LeaderEpoch) -> io::Result<()> {
+        let log_dir = self.log_dir();
+        let last = extent_on_disk(&log_dir.volume, &self.directory())?.leader_epoch;
+        if last >= election {
+            return Ok(());
+        }
+
+        let mut bases = Listing::read(&log_dir.volume, &self.directory())?.unwrap_or_default().bases;
+        bases.retain(|other| *other >= base.get());
+        let stray = self.topic_id().of_set_aside(last, election).of_copy_in(log_dir.directory_id);
+        self.make_stray(stray, base.max(self.log_start_offset()), |to| self.link_segments(bases, to))
+    }
+
+    /// Makes a stray of the records from `start` on. Returns its id.
+    fn copy_to_stray(&self, start: Offset, election: LeaderEpoch) -> io::Result<TopicId> {
+        let last = self.epoch_of(offset(self.log_end_offset().get() - 1)).unwrap_or(LeaderEpoch(-1));
+        let stray = self.topic_id().of_set_aside(last, election);
+        self.make_stray(stray, start, |to| self.copy_records(start, to))?;
+        Ok(stray)
+    }
+
+    /// Lets `fill` write the segments of a stray into a new directory, unless that stray exists, and syncs it.
+    fn make_stray(
+        &self,
+        stray: TopicId,
+        start: Offset,
+        fill: impl FnOnce(&str) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let log_dir = self.log_dir();
+        let aside = SetAside { partition: self.partition(), topic: self.topic_id(), stray, start };
+
+        if log_dir.volume.file_size(&aside.directory())?.is_none() {
+            // Under this name, the next start deletes an incomplete copy.
+            let unique = random::uuid().simple().to_string();
+            let copy = aside_directory_name(self.partition(), &unique, DELETE_DIRECTORY_SUFFIX);
+            log_dir.volume.create_directory(&copy)?;
+            let copied = fill(&copy).and_then(|()| aside.finish(&log_dir, &copy));
+            copied.inspect_err(|_| log_dir.finish_deletion(copy))?;
+        }
+
+        // ORDER: the stray has its name on the disk before the log loses a record.
+        log_dir.volume.sync_directory("")
+    }
+
+    fn link_segments(&self, bases: impl IntoIterator<Item = i64>, to: &str) -> io::Result<()> {
+        let volume = &self.log_dir().volume;
+        for base in bases {
+            let from = SegmentFile::Log.path(&self.directory(), base);
+            let path = SegmentFile::Log.path(to, base);
+            volume.link_or_copy(&volume.root().join(from), &path)?;
+            volume.open_file(&path)?.sync()?;
+        }
+        Ok(())
+    }
+
+    /// Writes the batches from `start` on into the directory `to`. Only those of the first segment need space: the others are linked.
+    fn copy_records(&self, start: Offset, to: &str) -> io::Result<()> {
+        let volume = &self.log_dir().volume;
+        let (cut, segments) =
+            self.find_cut(start.get())?.zip(self.segments()).ok_or(io::ErrorKind::NotFound)?;
+
+        let bytes = cut.position as usize..cut.target.size_bytes() as usize;
+        let next = segments.get(cut.at + 1).map(|next| next.base_offset());
+        if next != Some(cut.end_offset) {
+            let map = map_segment(volume, &self.directory(), cut.target.base_offset())?;
+            let file = volume.create_file(&SegmentFile::Log.path(to, cut.end_offset))?;
+            repair::copy(&map, bytes, &file, &mut 0)?;
+            file.sync()?;
+        }
+
+        self.link_segments(segments.iter().skip(cut.at + 1).map(|segment| segment.base_offset()), to)?;
+
+        let mut epochs = Epochs::new(self.epoch_entries());
+        epochs.truncate_from_end(self.log_end_offset().get());
+        epochs.truncate_from_start(cut.end_offset);
+        write_epochs(volume, to, epochs.entries())
+    }
+
+    fn restart_keeping_stray(self: &Arc<Self>, writer: &mut Writer, at: Offset) -> Result<(), FileError> {
+        let log_dir = self.log_dir();
+        // It may be the last copy: all of it must be on the disk.
+        self.finish_files(writer)?;
+        let _no_sync = self.syncs.running.lock();
+        self.write_epochs()?;
+        // The copies of all partitions have the same id, so that they can be adopted together.
+        write_topic_id(&log_dir.volume, &self.directory(), self.topic_id().of_strays())?;
+        if let Err(error) = keep(&log_dir, self.partition(), self.log_start_offset(), LEADER_LACKS_RECORDS) {
+            // If this fails too, the next start takes the log for a stray.
+            let _ = write_topic_id(&log_dir.volume, &self.directory(), self.topic_id());
+            return Err(error.into());
+        }
+        let stray = self.topic_id().of_strays();
+        self.permit(RemovalReason::SetAside { stray }, self.log_start_offset().get()..writer.end.offset)?;
+
+        // ORDER: the old log is safe before its offsets are forgotten: until then, the next attempt must find them committed.
+        self.store_offset(Checkpoint::RecoveryPoint, Offset::ZERO)?;
+        self.limit_checkpoints(at.get())?;
+        self.lower_known_end(0, at.get());
+        self.store_offset(Checkpoint::LogStart, at)?;
+        *writer = create(self, at.get())?;
+        self.set_undecided(OngoingTransactions::default());
+        self.set_segments(Some(vec![Arc::clone(&writer.segment)]));
+        self.change_epochs(Epochs::clear);
+        self.size_bytes.store(0, Ordering::Relaxed);
+        Ok(())
+    }
+}

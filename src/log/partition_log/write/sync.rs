@@ -1,0 +1,195 @@
+//! Syncs a log to disk: one sync for all waiting callers (group commit), the recovery point, and handling of failed syncs.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use ketcd_base::sys::DataFile;
+use ketcd_base::types::{MaybeFuture, Millis, Offset};
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use crate::background::io_threads::Work;
+use crate::error::Unusable;
+use crate::partition_log::Log;
+use crate::partition_log::failing::Attempt;
+use crate::segment::Segment;
+
+/// What a log has not synced yet, and who waits for that.
+#[derive(Debug, Default)]
+pub(crate) struct Syncs {
+    queue: Mutex<SyncQueue>,
+    /// Held while files are synced and while the log is truncated, so that the recovery point never covers truncated records.
+    pub running: Mutex<()>,
+    /// Bytes appended with `ketcd.flush=ack` that are not synced yet.
+    pub unsynced_bytes: AtomicUsize,
+    /// Whether the partition's directory has file names that are not synced.
+    pub directory_dirty: AtomicBool,
+    /// Whether the log was removed: its directory's name may belong to another log. Changes under the lock `running`.
+    pub removed: AtomicBool,
+}
+
+/// Callers that wait for the next sync. Bound: appends in flight for this partition.
+#[derive(Debug, Default)]
+struct SyncQueue {
+    /// Whether a sync is queued or running.
+    running: bool,
+    /// Whether a caller has asked for a sync since the last one began.
+    is_wanted: bool,
+    /// [`ketcd_base::types::Clock::elapsed_ms`] when housekeeping first found unsynced bytes.
+    unsynced_since_ms: Option<Millis>,
+    waiters: Vec<oneshot::Sender<Result<(), Unusable>>>,
+}
+
+impl Log {
+    /// Waits until all records appended before the call are on the disk. Concurrent callers share one sync.
+    pub fn flush(self: &Arc<Self>) -> MaybeFuture<Result<(), Unusable>> {
+        let (sender, step) = MaybeFuture::promise(|| Err(Unusable::Closed));
+        self.queue_sync(Some(sender));
+        step
+    }
+
+    /// Starts a sync without waiting for it.
+    pub(crate) fn sync_soon(self: &Arc<Self>) {
+        self.queue_sync(None);
+    }
+
+    /// Whether bytes have waited for their sync for `flush_ms` or longer (`flush.ms`). Counts from the first call that found them.
+    pub(crate) fn unsynced_for(&self, flush_ms: Millis) -> bool {
+        let now = self.log_dir().clock.elapsed_ms();
+        let mut queue = self.syncs.queue.lock();
+        let since = *queue.unsynced_since_ms.get_or_insert(now);
+        let is_due = now.saturating_sub(since) >= flush_ms;
+        if is_due {
+            queue.unsynced_since_ms = None;
+        }
+        is_due
+    }
+
+    fn queue_sync(self: &Arc<Self>, waiter: Option<oneshot::Sender<Result<(), Unusable>>>) {
+        let mut queue = self.syncs.queue.lock();
+        queue.waiters.extend(waiter);
+        queue.is_wanted = true;
+        if !std::mem::replace(&mut queue.running, true) {
+            drop(queue);
+            Arc::clone(self).wait_for_sync_thread();
+        }
+    }
+
+    fn wait_for_sync_thread(self: Arc<Self>) {
+        self.log_dir().storage.run(Work::Sync, move || self.serve_sync());
+    }
+
+    /// Makes one sync. For callers that came meanwhile, the log queues again: a busy log must not keep the thread from others.
+    fn serve_sync(self: Arc<Self>) {
+        let mut queue = self.syncs.queue.lock();
+        queue.is_wanted = false;
+        let waiters = std::mem::take(&mut queue.waiters);
+        drop(queue);
+
+        let result = if self.needs_sync() { self.sync_now().map(drop) } else { Ok(()) };
+        for waiter in waiters {
+            // The caller may have stopped waiting.
+            let _ = waiter.send(result.clone());
+        }
+
+        let mut queue = self.syncs.queue.lock();
+        queue.running = queue.is_wanted;
+        if queue.running {
+            drop(queue);
+            self.wait_for_sync_thread();
+        }
+    }
+
+    /// Whether something changed since the last sync, or a sync would fail.
+    fn needs_sync(&self) -> bool {
+        let is_synced = self.is_recovered() && self.recovery_point() >= self.log_end_offset();
+        !is_synced
+            || self.is_removed()
+            || self.log_dir().check().is_err()
+            || self.log_dir().root_dirty.load(Ordering::Acquire)
+            || self.syncs.directory_dirty.load(Ordering::Acquire)
+            || self.epochs.is_dirty.load(Ordering::Acquire)
+    }
+
+    /// Syncs everything that is not synced yet and advances the recovery point (rule S7). Waits for the disk.
+    ///
+    /// Errors: [`Unusable::Offline`]: a failed sync takes the directory offline (rule S4). [`Unusable::Closed`] if the log was removed.
+    pub(crate) fn sync_now(&self) -> Result<Offset, Unusable> {
+        let _one_at_a_time = self.syncs.running.lock();
+        // A log that is closed after a failed operation has records that are not synced, and no open file.
+        let is_unfinished = !self.is_open() && self.recovery_point() < self.log_end_offset();
+        if self.is_removed() || is_unfinished {
+            return Err(Unusable::Closed);
+        }
+        self.log_dir().check()?;
+        // ORDER: read the bytes before the end, and the end before the sync: all of these records lie below it, and the sync covers them.
+        let unsynced_bytes = self.syncs.unsynced_bytes.swap(0, Ordering::AcqRel);
+        let end = self.log_end_offset();
+        self.sync_all().inspect_err(|error| {
+            self.note_not_written(Attempt::Sync, error);
+            // The next sync reports these bytes.
+            self.syncs.unsynced_bytes.fetch_add(unsynced_bytes, Ordering::AcqRel);
+        })?;
+        if self.is_recovered() {
+            self.recovery_point.fetch_max(end.get(), Ordering::AcqRel);
+            self.publish_synced(end, unsynced_bytes);
+        }
+        Ok(end)
+    }
+
+    fn sync_all(&self) -> Result<(), Unusable> {
+        self.sync_files()?;
+
+        // ORDER: sync file contents before file names (rule S10).
+        let has_new_names = self.syncs.directory_dirty.swap(false, Ordering::AcqRel);
+        let synced = self.sync_epochs_and_names(has_new_names);
+        if has_new_names && synced.is_err() {
+            self.note_names_changed();
+        }
+        synced
+    }
+
+    fn sync_files(&self) -> Result<(), Unusable> {
+        let segments = self.segments_ref();
+        let segments = segments.as_ref().map(|all| all.as_slice()).unwrap_or_default();
+        // Unsynced segments still have an open file. A cleaned segment, which is synced, may lie between them.
+        let unsynced: Vec<_> =
+            segments.iter().filter_map(|segment| Some((segment, segment.file()?))).collect();
+        let last = unsynced.len().saturating_sub(1);
+        for (number, (segment, file)) in unsynced.iter().enumerate() {
+            self.sync_segment(segment, file)?;
+            if number < last {
+                segment.close_file();
+                self.log_dir().count_maps_of(segment);
+            }
+        }
+        Ok(())
+    }
+
+    /// Syncs the records of a segment, and its time index once that is complete.
+    pub(crate) fn sync_segment(&self, segment: &Segment, file: &DataFile) -> Result<(), Unusable> {
+        let log_dir = self.log_dir();
+        file.sync().map_err(|error| log_dir.fail("sync", &error))?;
+        if segment.is_sealed() {
+            self.sync_time_index(segment).map_err(|error| log_dir.fail_unless_temporary("sync", error))?;
+        }
+        Ok(())
+    }
+
+    fn sync_epochs_and_names(&self, has_new_names: bool) -> Result<(), Unusable> {
+        let log_dir = self.log_dir();
+        let failed = |error| log_dir.fail_unless_temporary("sync of a directory", error);
+
+        // ORDER: recovery looks for epochs only above the recovery point.
+        let has_synced_names = self.write_epochs()?;
+        if has_new_names && !has_synced_names {
+            log_dir.volume.sync_directory(&self.directory()).map_err(failed)?;
+        }
+        log_dir.sync_root().map_err(failed)
+    }
+
+    /// Makes the next sync cover the names in the partition's directory.
+    pub(crate) fn note_names_changed(&self) {
+        self.syncs.directory_dirty.store(true, Ordering::Release);
+    }
+}

@@ -1,0 +1,381 @@
+//! Truncates logs: a follower removes the records that diverge from its leader (rules F2 to F4).
+
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use ketcd_base::info;
+use ketcd_base::sys::DataFile;
+use ketcd_base::types::{MaybeFuture, Offset};
+
+use crate::background::io_threads::Work;
+use crate::error::{FileError, Unusable};
+use crate::format::file_names::SegmentFile;
+use crate::format::leader_epochs::Epochs;
+use crate::format::offset;
+use crate::log_dir::gate::{self, Permit};
+use crate::log_dir::offset_checkpoints::Checkpoint;
+use crate::partition_log::Log;
+use crate::partition_log::recovery::open::{
+    create_segment, first_offset, forget_epochs, remove_segment, writer_after,
+};
+use crate::partition_log::recovery::replay::{load_producers, remove_snapshots};
+use crate::partition_log::writer::Writer;
+use crate::partition_log::writer_queue::WriterState;
+use crate::producers::transactions::OngoingTransactions;
+use crate::removal_reason::RemovalReason;
+use crate::segment::Segment;
+use crate::segment::list::Rows;
+use crate::segment::listing::Listing;
+use crate::segment::scan::{Scan, ScanOptions, resume};
+
+impl Log {
+    /// Truncates the log so that it ends at `end`, even if compaction left no record there. If `end` is inside a batch, the log ends where
+    /// that batch begins. An `end` at or after the log's end only removes epochs without records (`UnifiedLog.truncateTo`). An `end` before
+    /// the log's start leaves the log empty, beginning at `end`.
+    ///
+    /// Bytes that readers hold do not change. After a crash the disk has the old log, the new log, or an
+    /// intermediate state that recovery cuts to a batch boundary.
+    pub(crate) fn truncate(
+        self: &Arc<Self>,
+        state: &mut WriterState,
+        end: Offset,
+        reason: RemovalReason,
+    ) -> Result<(), Unusable> {
+        self.rewrite(state, "truncation", |writer| {
+            if end.get() < writer.end.offset {
+                let permit =
+                    self.permit(reason, end.max(self.log_start_offset()).get()..writer.end.offset)?;
+                return self.truncate_files(writer, &permit, end);
+            }
+            // An epoch that began there without a record is not in the leader's log either.
+            let log_end = writer.end.offset;
+            self.change_epochs(|epochs| epochs.truncate_from_end(log_end));
+            Ok(())
+        })
+    }
+
+    fn truncate_files(
+        self: &Arc<Self>,
+        writer: &mut Writer,
+        permit: &Permit,
+        end: Offset,
+    ) -> Result<(), FileError> {
+        let _no_sync = self.syncs.running.lock();
+        let start = self.log_start_offset();
+        let cut = if end < start { None } else { self.find_cut(end.get())? };
+        // If the cut is inside a batch that DeleteRecords deleted in part, nothing remains.
+        let Some(cut) = cut.filter(|cut| cut.end_offset >= start.get()) else {
+            return self.restart(writer, permit, end.min(start));
+        };
+        let new_end = cut.end_offset;
+        let is_committed = new_end < self.high_watermark().get();
+
+        // ORDER: first the recovery point on the disk moves below the cut; then the cut; then the epochs. After a gap, only the cut
+        // finds the end of the last batch before it.
+        let recovery_point = self.recovery_point().get().min(new_end);
+        let may_follow_gap = self.may_have_gaps() || cut.position == cut.target.size_bytes();
+        let certain =
+            if may_follow_gap { recovery_point.min(cut.target.base_offset()) } else { recovery_point };
+        // ORDER: housekeeping writes the offsets in memory to the disk at any time.
+        self.lower_known_end(certain, new_end);
+        self.limit_checkpoint(Checkpoint::RecoveryPoint, certain)?;
+        // New records after the cut are neither cleaned nor committed: after a crash the checkpoints must not cover them.
+        self.limit_checkpoints(new_end)?;
+
+        let last = self.cut(writer, permit, &cut, is_committed)?;
+        let sync =
+            |writer: &Writer| writer.file.sync().map_err(|error| self.log_dir().fail("truncation", &error));
+        sync(writer)?;
+        if last < new_end {
+            // Compaction left no record just before the cut: an empty segment at `new_end` preserves the log's end.
+            self.seal_gap(writer, new_end)?;
+            sync(writer)?;
+        }
+
+        self.change_epochs(|epochs| epochs.truncate_from_end(new_end));
+        self.set_offsets(start.get(), new_end, recovery_point);
+        self.recount();
+        self.write_epochs()?;
+        self.report_point(writer.write_point(self));
+        info!(partition = %self.partition(), end = new_end, "log truncated");
+        Ok(())
+    }
+
+    /// Removes all records and restarts the log, empty, at `at`.
+    ///
+    /// After a crash the disk has the old log, a part of it, or the new one.
+    pub fn restart_at(
+        self: &Arc<Self>,
+        at: Offset,
+        reason: RemovalReason,
+    ) -> MaybeFuture<Result<(), Unusable>> {
+        self.submit_as(Work::Rewrite, move |log, state| log.restart_now(state, at, reason))
+    }
+
+    pub(crate) fn restart_now(
+        self: &Arc<Self>,
+        state: &mut WriterState,
+        at: Offset,
+        reason: RemovalReason,
+    ) -> Result<(), Unusable> {
+        self.rewrite(state, "truncation", |writer| {
+            let permit = self.permit(reason, self.log_start_offset().get()..writer.end.offset)?;
+            let _no_sync = self.syncs.running.lock();
+            self.restart(writer, &permit, at)
+        })
+    }
+
+    fn restart(self: &Arc<Self>, writer: &mut Writer, permit: &Permit, at: Offset) -> Result<(), FileError> {
+        // ORDER: first the recovery point, so that segments left by a crash do not count as damaged and their epochs are restored from
+        // their batches. Then the log start offset: recovery restarts the log there if no remaining segment reaches it.
+        let first = self.segments().map_or(Offset::ZERO, |all| first_offset(&all));
+        let recovery_point = self.recovery_point().min(first).min(at);
+        self.lower_known_end(recovery_point.get(), at.get());
+        self.store_offset(Checkpoint::RecoveryPoint, recovery_point)?;
+        self.limit_checkpoints(at.get())?;
+        forget_epochs(self)?;
+        self.store_offset(Checkpoint::LogStart, at)?;
+        self.set_log_start(permit, at.get());
+        self.replace_segments(writer, permit, at.get())?;
+        self.change_epochs(Epochs::clear);
+        self.set_offsets(at.get(), at.get(), at.get());
+        self.recount();
+        info!(partition = %self.partition(), start = %at, "log cleared and restarted");
+        Ok(())
+    }
+
+    /// Lowers the log's cleaner and high-watermark checkpoints to at most `end`, on the disk.
+    pub(crate) fn limit_checkpoints(&self, end: i64) -> Result<(), Unusable> {
+        self.limit_checkpoint(Checkpoint::Cleaner, end)?;
+        self.limit_checkpoint(Checkpoint::HighWatermark, end)
+    }
+
+    fn limit_checkpoint(&self, kind: Checkpoint, end: i64) -> Result<(), Unusable> {
+        let partition = self.partition().clone();
+        self.log_dir().store(kind, move |offsets| {
+            if offsets.get(&partition).is_some_and(|known| *known > end) {
+                offsets.insert(partition.clone(), end);
+            }
+        })
+    }
+
+    /// Restarts an empty log at `base`, where a batch begins that contains the log start offset: the leader deleted records up to the
+    /// middle of this batch. The log start offset stays.
+    pub(super) fn begin_within(self: &Arc<Self>, state: &mut WriterState, base: i64) -> Result<(), Unusable> {
+        self.rewrite(state, "truncation", |writer| {
+            let _no_sync = self.syncs.running.lock();
+            // ORDER: first the recovery point: the new segment ends before the old one.
+            self.store_offset(Checkpoint::RecoveryPoint, offset(base))?;
+            self.recovery_point.fetch_min(base, Ordering::AcqRel);
+            let permit = self.permit_before_start(writer.end.offset)?;
+            self.replace_segments(writer, &permit, base)
+        })
+    }
+
+    /// Begins a new segment at `base`, after offsets that the leader's log does not have any more.
+    pub(super) fn begin_after_gap(
+        self: &Arc<Self>,
+        state: &mut WriterState,
+        base: i64,
+    ) -> Result<(), Unusable> {
+        self.rewrite(state, "truncation", |writer| {
+            writer.end.offset = base;
+            self.seal_gap(writer, base)?;
+            self.set_offsets(self.log_start_offset().get(), base, self.recovery_point().get());
+            Ok(())
+        })
+    }
+
+    /// Removes all segments and creates an empty one at `at`.
+    fn replace_segments(
+        self: &Arc<Self>,
+        writer: &mut Writer,
+        permit: &Permit,
+        at: i64,
+    ) -> Result<(), FileError> {
+        writer.cancel_points();
+        self.clear_list()?;
+
+        let old = self.segments();
+        // ORDER: readers must not take removed files for damage.
+        self.set_segments(Some(Vec::new()));
+        // ORDER: the last one first. After an error or a crash, a log without its first segments would look like one after retention.
+        for segment in old.iter().flat_map(|all| all.iter().rev()) {
+            remove_segment(self, permit, segment.base_offset())?;
+        }
+        remove_snapshots(self)?;
+        *writer = create_segment(self, at)?;
+        self.set_undecided(OngoingTransactions::default());
+        self.set_segments(Some(vec![Arc::clone(&writer.segment)]));
+        Ok(())
+    }
+
+    /// Creates an empty segment at `end`, the log's end, which is after the last batch.
+    fn seal_gap(self: &Arc<Self>, writer: &mut Writer, end: i64) -> Result<(), FileError> {
+        let base = writer.segment.base_offset();
+        if writer.end.position > 0 {
+            return Ok(writer.roll(self, &self.config())?);
+        }
+        if base == end {
+            return Ok(());
+        }
+        // The log keeps its first segment, empty, because the log begins there.
+        writer.finish_segment(self)?;
+        let producers = std::mem::take(&mut writer.producers);
+        *writer = create_segment(self, end)?;
+        writer.producers = producers;
+        self.push_segment(Arc::clone(&writer.segment));
+        Ok(())
+    }
+
+    /// Truncates the segments. Returns the end offset of the last remaining batch. `is_committed`: committed records are removed.
+    fn cut(
+        self: &Arc<Self>,
+        writer: &mut Writer,
+        permit: &Permit,
+        cut: &TruncationPoint,
+        is_committed: bool,
+    ) -> io::Result<i64> {
+        let Some(segments) = self.segments() else { return Ok(cut.end_offset) };
+        let TruncationPoint { at, ref target, position, .. } = *cut;
+
+        writer.cancel_points();
+        let (rows, start) = self.cut_list(cut)?;
+        // The snapshots of the later segments show how far the aborted transactions of the target may reach.
+        let listing = Listing::read(&self.log_dir().volume, &self.directory())?.unwrap_or_default();
+
+        // ORDER: an extension may be queued for the old segment. It must not change the file of the new one.
+        target.end_extensions();
+        let old_end = target.size_bytes();
+        // ORDER: readers must not take removed files and zeros for damage.
+        target.publish(cut.end_offset, position);
+        self.set_segments(Some(segments.iter().take(at + 1).cloned().collect()));
+        for later in segments.iter().skip(at + 1).rev() {
+            remove_segment(self, permit, later.base_offset())?;
+        }
+
+        // Readers of committed records are not counted: only an unclean election or a restore removes those. If the copy fails, as on a
+        // full disk, the high watermark is lowered already, and the next attempt needs no space.
+        let file = if position < old_end && (is_committed || self.has_uncommitted_reads()) {
+            self.cut_copy(permit, target, position)?
+        } else {
+            self.cut_in_place(permit, target, position, old_end)?
+        };
+
+        let map = file.map(position as usize)?;
+        let interval_bytes = self.config_ref().index_interval_bytes;
+        let options = ScanOptions { interval_bytes, ..ScanOptions::known(target.base_offset()) };
+        let mut found = resume(&map, start, options, |_, _| {})?;
+        if found.end.position < position {
+            // The recovery that follows finds the damage. Appends here would overwrite intact batches.
+            return Err(io::Error::new(ErrorKind::InvalidData, "a batch before the truncation is damaged"));
+        }
+        let last = std::mem::replace(&mut found.end.offset, cut.end_offset);
+        let file_bytes = u32::try_from(file.size()?).unwrap_or(u32::MAX);
+        *writer = writer_after(self, file, found, file_bytes);
+        writer
+            .segment
+            .set_holes(target.holes().into_iter().filter(|hole| hole.offsets.end < cut.end_offset).collect());
+
+        let sealed: Vec<_> = segments.iter().take(at).cloned().collect();
+        writer.producers = load_producers(self, &listing, &rows, &sealed, writer)?;
+
+        let mut all = sealed;
+        all.push(Arc::clone(&writer.segment));
+        self.set_segments(Some(all));
+        Ok(last)
+    }
+
+    /// Removes the rows after the last point before a cut (rule S17). Returns the others, and where the scan up to the cut begins.
+    fn cut_list(&self, cut: &TruncationPoint) -> io::Result<(Rows, Scan)> {
+        let base = cut.target.base_offset();
+        let file = self.log_dir().volume.open_file(&SegmentFile::Log.path(&self.directory(), base))?;
+        let rows = self.read_rows()?;
+        let before = rows.of_segment(base).filter(|row| row.end.position <= cut.position);
+        let start = self.row_to_resume(&file, before)?.map_or_else(|| Scan::of_empty(base), Scan::at);
+
+        let kept =
+            self.retain_rows(|row| (row.end.base_offset, row.end.position) <= (base, start.end.position))?;
+        Ok((kept, start))
+    }
+
+    /// Replaces the file of a segment by a copy that ends at `position`. Readers keep the old file.
+    fn cut_copy(&self, permit: &Permit, segment: &Segment, position: u32) -> io::Result<Arc<DataFile>> {
+        let directory = self.directory();
+        let volume = &self.log_dir().volume;
+        let path = SegmentFile::Log.path(&directory, segment.base_offset());
+        gate::cut_copy(permit, volume, &path, position)?;
+        // ORDER: the name is synced before the epochs are cut, and before the copy gets records.
+        volume.sync_directory(&directory)?;
+        volume.open_to_change(&path).map(Arc::new)
+    }
+
+    /// Overwrites the records of a segment from `position` to `end` with zeros. This costs nothing for the records before them.
+    fn cut_in_place(
+        &self,
+        permit: &Permit,
+        segment: &Segment,
+        position: u32,
+        end: u32,
+    ) -> io::Result<Arc<DataFile>> {
+        let (file, end) = match segment.file() {
+            Some(file) => (file, u64::from(end)),
+            None => {
+                let path = SegmentFile::Log.path(&self.directory(), segment.base_offset());
+                let file = Arc::new(self.log_dir().volume.open_to_change(&path)?);
+                // If the log was adopted, the old broker may have appended to the file.
+                let end = file.size()?.max(u64::from(end));
+                (file, end)
+            }
+        };
+        gate::overwrite(permit, &file, u64::from(position)..end)?;
+        Ok(file)
+    }
+
+    /// Finds where the batch with offset `end` begins; `None` if the log has no segments.
+    pub(super) fn find_cut(&self, end: i64) -> io::Result<Option<TruncationPoint>> {
+        let Some(segments) = self.segments() else { return Ok(None) };
+        // The future active segment: the last one that begins before the cut, or the first.
+        let at = segments.partition_point(|segment| segment.base_offset() < end).saturating_sub(1);
+        let Some(target) = segments.get(at).cloned() else { return Ok(None) };
+        let (own_end, end_position) = target.tail();
+        let end_offset = segments.get(at + 1).map_or(own_end, |next| next.base_offset());
+        // A hole that ends at the cut goes too: it would pass for a gap of compaction.
+        if let Some(hole) = target.hole_ahead_of(end - 1).filter(|hole| hole.offsets.start <= end) {
+            return Ok(Some(TruncationPoint {
+                at,
+                target,
+                position: hole.bytes.start,
+                end_offset: hole.offsets.start,
+            }));
+        }
+
+        let found = self.retry(|| {
+            let map = target.map(end_position, self.config_ref().segment_bytes)?;
+            let position = target.position_of(&map, end)?;
+            if position == end_position {
+                return Ok((position, end_offset.min(end)));
+            }
+            Ok((position, target.header_at(&map, position, end_position)?.base_offset.min(end)))
+        });
+        let (position, end_offset) = found.map_err(|error| io::Error::new(ErrorKind::InvalidData, error))?;
+        Ok(Some(TruncationPoint { at, target, position, end_offset }))
+    }
+
+    fn recount(&self) {
+        let size = self.segments().iter().flat_map(|all| all.iter()).map(|s| u64::from(s.size_bytes())).sum();
+        self.size_bytes.store(size, Ordering::Relaxed);
+    }
+}
+
+/// The position of a truncation.
+pub(super) struct TruncationPoint {
+    /// Index of the segment that will be the last.
+    pub at: usize,
+    pub target: Arc<Segment>,
+    /// Where it will end.
+    pub position: u32,
+    /// The log's new end.
+    pub end_offset: i64,
+}

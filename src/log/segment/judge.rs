@@ -1,0 +1,310 @@
+//! Judges a segment against what its log has written down (rules S7, S8). Waits for the disk.
+//!
+//! The start, reads and the scrub, `ketcd log verify` and `ketcd log repair` all call [`judge`], and only choose what to do with its holes.
+
+use std::io;
+
+use ketcd_base::sys::Map;
+use ketcd_protocol::records::batch::BatchHeader;
+
+use super::end::SegmentEnd;
+use super::holes::{Hole, HoleKind};
+use super::list::{Notes, Rows};
+use super::raw_batches::{good_batch, header_at, is_torn, next_good_batch};
+use super::scan::{Scan, ScanOptions, next_position, resume};
+
+const CONTRADICTION: &str = "the offsets or leader epochs of two batches contradict each other";
+
+/// What is known of a log without its segments.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Evidence<'a> {
+    pub rows: &'a Rows,
+    pub log_start: i64,
+    /// By its checkpoints, the log reaches at least this offset.
+    pub known_end: i64,
+    /// Whether offsets may be missing, as in a compacted log.
+    pub gaps: bool,
+    pub last_write: LastWrite,
+    /// See [`ScanOptions::verify_from`].
+    pub verify_from: i64,
+    /// `index.interval.bytes`.
+    pub interval_bytes: u32,
+}
+
+/// How the writes to a segment have ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LastWrite {
+    Complete,
+    /// A process that dies loses no pages, and leaves at most one torn batch.
+    Killed,
+    /// Any page that was not synced may be lost.
+    PowerFailed,
+}
+
+pub(crate) struct Verdict {
+    /// The batches before the first hole. Without a hole, later bytes are unused or an incomplete write.
+    pub intact: Scan,
+    pub holes: Vec<Hole>,
+}
+
+/// What follows intact batches.
+#[derive(Clone, Copy)]
+enum Rest {
+    Nothing,
+    Zeros,
+    /// A part of a batch, and no intact one after it.
+    TornBatch,
+    Other,
+}
+
+/// The decision. `is_covered`: a row or a checkpoint says that there are more batches.
+const fn is_hole(is_covered: bool, rest: Rest, last_write: LastWrite) -> bool {
+    match (is_covered, rest, last_write) {
+        (true, _, _) => true,
+        (false, Rest::Nothing, _) => false,
+        (false, _, LastWrite::Complete) => true,
+        (false, _, LastWrite::PowerFailed) => false,
+        (false, Rest::Zeros | Rest::TornBatch, LastWrite::Killed) => false,
+        (false, Rest::Other, LastWrite::Killed) => true,
+    }
+}
+
+/// Judges the batches in `map` that follow `start`. `end` is the offset at which the segment ends, if that is known. `each` gets the batches
+/// before the first hole, and possibly the first one in it.
+pub(crate) fn judge(
+    map: &Map,
+    start: Scan,
+    end: Option<i64>,
+    evidence: Evidence<'_>,
+    each: impl FnMut(&BatchHeader),
+) -> io::Result<Verdict> {
+    let search = HoleSearch::new(map, start.end.base_offset, end, evidence);
+    let (intact, mut next) = search.next_hole(start, each)?;
+
+    let mut holes = Vec::new();
+    let mut epoch = intact.epoch;
+    while let Some(hole) = next.take() {
+        if (hole.bytes.end as usize) < map.len() {
+            let end = SegmentEnd { position: hole.bytes.end, offset: hole.offsets.end, ..intact.end };
+            let (run, following) =
+                search.next_hole(Scan { end, epoch, ..Scan::of_empty(hole.segment) }, |_| {})?;
+            epoch = run.epoch;
+            next = following;
+        }
+        holes.push(hole);
+    }
+
+    if holes.is_empty() {
+        holes.extend(search.ambiguity(&intact.end));
+    }
+    Ok(Verdict { intact, holes })
+}
+
+/// Holes for the last batch of an intact segment and the first of the next one, at `base`, if the leader epoch decreases between them.
+pub(crate) fn judge_border(before: &Map, end: &SegmentEnd, map: &Map, base: i64) -> Option<[Hole; 2]> {
+    let hole = |segment, position, header: BatchHeader| Hole {
+        segment,
+        bytes: position..next_position(position, &header),
+        offsets: header.base_offset..header.next_offset(),
+        kind: HoleKind::LeaderEpoch,
+        reason: CONTRADICTION.to_owned(),
+    };
+
+    let position = end.last_batch?.position;
+    let (last, first) = header_at(before, position).zip(header_at(map, 0))?;
+    let decreases = first.partition_leader_epoch < last.partition_leader_epoch;
+    decreases.then(|| [hole(end.base_offset, position, last), hole(base, 0, first)])
+}
+
+struct HoleSearch<'a> {
+    map: &'a Map,
+    evidence: Evidence<'a>,
+    end: Option<i64>,
+    /// The batches of the segment reach at least this offset.
+    known_end: i64,
+    options: ScanOptions,
+}
+
+/// Where a scan was before a batch.
+#[derive(Clone, Copy)]
+struct Place {
+    position: u32,
+    offset: i64,
+    epoch: i32,
+}
+
+impl<'a> HoleSearch<'a> {
+    fn new(map: &'a Map, base: i64, end: Option<i64>, evidence: Evidence<'a>) -> Self {
+        // The row may be one of a later segment whose file is missing.
+        let row = evidence.rows.last_within(base..end.unwrap_or(i64::MAX));
+        let by_checkpoints = match end {
+            None => evidence.known_end,
+            Some(_) if evidence.gaps => base,
+            Some(end) => evidence.known_end.min(end),
+        };
+        let known_end = by_checkpoints.max(row.map_or(base, |row| row.end.offset));
+
+        let options = ScanOptions {
+            base_offset: base,
+            verify_from: evidence.verify_from,
+            gaps: evidence.gaps,
+            end_offset: end.unwrap_or(i64::MAX),
+            listed: row.filter(|row| row.end.base_offset == base).and_then(|row| row.end.last_batch),
+            interval_bytes: evidence.interval_bytes,
+        };
+        Self { map, evidence, end, known_end, options }
+    }
+
+    /// The intact batches after `start`, and the hole that follows them.
+    fn next_hole(&self, start: Scan, mut each: impl FnMut(&BatchHeader)) -> io::Result<(Scan, Option<Hole>)> {
+        let mut place =
+            Place { position: start.end.position, offset: start.end.offset, epoch: start.epoch.get() };
+        let mut before_last = None;
+        let mut intact = resume(self.map, start.clone(), self.options, |header, _| {
+            before_last = Some(place);
+            let position = next_position(place.position, header);
+            place = Place { position, offset: header.next_offset(), epoch: header.partition_leader_epoch };
+            each(header);
+        })?;
+
+        if let Some(before) = before_last
+            && let Some((bad, reason)) = self.doubt_of_last_batch(before, place)?
+        {
+            intact = resume(&self.map.first(before.position as usize), start, self.options, |_, _| {})?;
+            intact.stopped_by = Some(reason.to_owned());
+            place = bad;
+        }
+
+        let is_covered = intact.end.offset.max(self.evidence.log_start) < self.known_end;
+        if !is_hole(is_covered, self.rest_after(&intact)?, self.evidence.last_write) {
+            return Ok((intact, None));
+        }
+        let hole = self.hole_after(&intact, place)?;
+        Ok((intact, Some(hole)))
+    }
+
+    /// Only the next header confirms the length, the offset and the epoch of a batch. If the one between `before` and `after` may be what
+    /// has stopped the scan, this returns the last batch in doubt, and why.
+    fn doubt_of_last_batch(&self, before: Place, after: Place) -> io::Result<Option<(Place, &'static str)>> {
+        let next = header_at(self.map, after.position);
+        let is_unexplained =
+            |last| self.is_unexplained_gap(before, &last) || self.is_unexplained_epoch(before, &last);
+        if next.is_none() && header_at(self.map, before.position).is_some_and(is_unexplained) {
+            return Ok(Some((
+                before,
+                "the last batch has an offset or a leader epoch that the log has not noted",
+            )));
+        }
+        if after.position as usize == self.map.len() {
+            return Ok(None);
+        }
+        let Some(last) = good_batch(self.map, before.position)? else {
+            return Ok(Some((before, "the length or the checksum of a batch is wrong")));
+        };
+        let Some(next) = next else { return Ok(None) };
+
+        let overlaps =
+            before.offset < last.base_offset && (before.offset..after.offset).contains(&next.base_offset);
+        let falls_back = (before.epoch..after.epoch).contains(&next.partition_leader_epoch)
+            && next.base_offset >= after.offset
+            && good_batch(self.map, after.position)?.is_some();
+        Ok((overlaps || falls_back).then_some((after, CONTRADICTION)))
+    }
+
+    /// The notes, if they must explain the batch at `place`: it follows the last row of a log that has lost no pages.
+    fn notes_for(&self, place: Place) -> Option<Notes> {
+        let notes = self.evidence.rows.notes;
+        let is_unlisted = self.options.listed.is_none_or(|listed| listed.position < place.position);
+        let has_all_pages = self.evidence.last_write != LastWrite::PowerFailed;
+        (has_all_pages && is_unlisted && notes.epoch.is_some()).then_some(notes)
+    }
+
+    fn is_unexplained_gap(&self, place: Place, header: &BatchHeader) -> bool {
+        let is_without_gaps = |notes: Notes| {
+            notes.segment_with_gaps < Some(self.options.base_offset) && notes.cleaned <= Some(place.offset)
+        };
+        self.end.is_none()
+            && header.base_offset > place.offset
+            && self.notes_for(place).is_some_and(is_without_gaps)
+    }
+
+    fn is_unexplained_epoch(&self, place: Place, header: &BatchHeader) -> bool {
+        let epoch = header.partition_leader_epoch;
+        epoch > place.epoch && self.notes_for(place).is_some_and(|notes| Some(epoch) > notes.epoch)
+    }
+
+    fn rest_after(&self, intact: &Scan) -> io::Result<Rest> {
+        let SegmentEnd { position, offset, .. } = intact.end;
+        if position as usize == self.map.len() {
+            return Ok(Rest::Nothing);
+        }
+        if intact.stopped_by.is_none() {
+            return Ok(Rest::Zeros);
+        }
+
+        let is_last = || next_good_batch(self.map, position, offset..i64::MAX).map(|next| next.is_none());
+        Ok(if is_torn(self.map, position, offset) && is_last()? { Rest::TornBatch } else { Rest::Other })
+    }
+
+    /// The hole from the `intact` batches to the next intact one. Its last known part is at `bad`.
+    fn hole_after(&self, intact: &Scan, bad: Place) -> io::Result<Hole> {
+        let from = intact.end;
+        let reason = intact.stopped_by.as_deref().unwrap_or("batches are missing");
+        let hole = |kind, position: u32, offset: i64| Hole {
+            segment: from.base_offset,
+            bytes: from.position..position,
+            offsets: from.offset..offset.max(from.offset),
+            kind,
+            reason: reason.to_owned(),
+        };
+
+        if let Some(header) = good_batch(self.map, bad.position)? {
+            let after = next_position(bad.position, &header);
+            if self.options.accepts_offsets(bad.position, bad.offset, &header)
+                && !self.is_unexplained_gap(bad, &header)
+            {
+                return Ok(hole(HoleKind::LeaderEpoch, after, header.next_offset()));
+            }
+
+            let is_confirmed =
+                header_at(self.map, after).is_none_or(|next| next.base_offset >= header.next_offset());
+            if !self.options.gaps
+                && bad.offset < header.base_offset
+                && header.next_offset() <= self.known_end
+                && is_confirmed
+            {
+                return Ok(hole(HoleKind::Batches, bad.position, header.base_offset));
+            }
+        }
+
+        if let Some((position, next)) =
+            next_good_batch(self.map, bad.position, from.offset..self.options.end_offset)?
+        {
+            return Ok(hole(HoleKind::Batches, position, next.base_offset));
+        }
+        let end = self.end.unwrap_or_else(|| self.end_of_damaged_log(intact));
+        Ok(hole(HoleKind::Batches, u32::try_from(self.map.len()).unwrap_or(u32::MAX), end))
+    }
+
+    /// Where a log ended whose last batches are lost. Beyond the evidence, only the damaged header can tell.
+    fn end_of_damaged_log(&self, intact: &Scan) -> i64 {
+        if intact.end.offset < self.known_end {
+            return self.known_end;
+        }
+        let header = header_at(self.map, intact.end.position);
+        let plausible = header.filter(|header| header.last_offset_delta == header.record_count - 1);
+        intact.end.offset.saturating_add(plausible.map_or(1, |header| header.record_count.into()))
+    }
+
+    /// A hole for the whole segment, if all batches are in order but do not have the sum of their row.
+    fn ambiguity(&self, found: &SegmentEnd) -> Option<Hole> {
+        let listed = self.evidence.rows.at(found.base_offset, found.position)?.end;
+        listed.contradicts(found).then(|| Hole {
+            segment: found.base_offset,
+            bytes: 0..0,
+            offsets: found.base_offset..found.offset,
+            kind: HoleKind::Ambiguous,
+            reason: "the offset or the leader epoch of a batch has changed".to_owned(),
+        })
+    }
+}

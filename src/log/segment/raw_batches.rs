@@ -1,0 +1,110 @@
+//! Recognises batches in bytes that may be damaged. Waits for the disk.
+
+use std::io;
+use std::ops::Range;
+
+use ketcd_base::sys::Map;
+use ketcd_protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader, LOG_OVERHEAD_BYTES, MAGIC};
+
+use super::index::PAGE_BYTES;
+use super::scan::{next_position, read_ahead};
+
+/// Position of the magic byte in a batch.
+const MAGIC_AT: usize = 16;
+/// The part of a small batch that is stored last: its magic byte, its leader epoch and most of its length. Never all zeros in a complete batch.
+pub(crate) const STORED_LAST: Range<usize> = 9..MAGIC_AT + 1;
+/// The last bytes of a complete batch: hardly ever all zeros.
+const TAIL_BYTES: usize = 8;
+
+/// The header at `position`, if it can be parsed. Its batch may be damaged.
+pub(crate) fn header_at(map: &Map, position: u32) -> Option<BatchHeader> {
+    let start = position as usize;
+    BatchHeader::parse(map.get(start..start + BATCH_HEADER_BYTES)?).ok()
+}
+
+/// The header at `position`, if its batch has the right checksum.
+pub(super) fn good_batch(map: &Map, position: u32) -> io::Result<Option<BatchHeader>> {
+    let Some(header) = header_at(map, position) else { return Ok(None) };
+    Ok(has_checksum_of(map, position..next_position(position, &header), &header)?.then_some(header))
+}
+
+/// Whether `bytes` are a batch with the checksum in `header`, whatever length that has.
+fn has_checksum_of(map: &Map, bytes: Range<u32>, header: &BatchHeader) -> io::Result<bool> {
+    let bytes = bytes.start as usize..bytes.end as usize;
+    if bytes.len() < BATCH_HEADER_BYTES || bytes.end > map.len() {
+        return Ok(false);
+    }
+
+    // Callers read the next header too.
+    map.populate(bytes.start..map.len().min(bytes.end + BATCH_HEADER_BYTES))?;
+    let batch_length = i32::try_from(bytes.len() - LOG_OVERHEAD_BYTES).unwrap_or(i32::MAX);
+    Ok(BatchHeader { batch_length, ..*header }.verify_crc(map.get(bytes).unwrap_or_default()).is_ok())
+}
+
+/// The position and the header of the first good batch within `offsets` after the bad one at `bad`.
+pub(super) fn next_good_batch(
+    map: &Map,
+    bad: u32,
+    offsets: Range<i64>,
+) -> io::Result<Option<(u32, BatchHeader)>> {
+    let next = search(map, bad as usize + 1, &offsets)?;
+    let Some(((found, _), header)) = next.zip(header_at(map, bad)) else { return Ok(next) };
+
+    // The records of the bad batch may contain batches. They count only if its checksum shows that it ends before them.
+    let end = next_position(bad, &header);
+    if found >= end || has_checksum_of(map, bad..found, &header)? {
+        return Ok(next);
+    }
+    search(map, end as usize, &offsets)
+}
+
+/// Tries each byte from `at` on.
+fn search(map: &Map, mut at: usize, offsets: &Range<i64>) -> io::Result<Option<(u32, BatchHeader)>> {
+    let mut present = at;
+    while at + BATCH_HEADER_BYTES <= map.len() {
+        present = read_ahead(map, present, at + BATCH_HEADER_BYTES)?;
+        // Most bytes are zeros: a batch can only begin where the magic byte is right.
+        let last_start = present - BATCH_HEADER_BYTES;
+        let magics = map.get(at + MAGIC_AT..last_start + MAGIC_AT + 1).unwrap_or_default();
+        let Some(skipped) = magics.iter().position(|byte| *byte == MAGIC.cast_unsigned()) else {
+            at = last_start + 1;
+            continue;
+        };
+
+        let position = u32::try_from(at + skipped).unwrap_or(u32::MAX);
+        if let Some(header) = good_batch_within(map, position, offsets)? {
+            return Ok(Some((position, header)));
+        }
+        at += skipped + 1;
+    }
+    Ok(None)
+}
+
+/// Damage may end inside of a base offset, so the next header must not contradict it.
+fn good_batch_within(map: &Map, position: u32, offsets: &Range<i64>) -> io::Result<Option<BatchHeader>> {
+    let is_within =
+        |header: BatchHeader| offsets.start <= header.base_offset && header.next_offset() <= offsets.end;
+    if !header_at(map, position).is_some_and(is_within) {
+        return Ok(None);
+    }
+
+    Ok(good_batch(map, position)?.filter(|header| {
+        header_at(map, next_position(position, header))
+            .is_none_or(|next| next.base_offset >= header.next_offset())
+    }))
+}
+
+/// Whether the bytes at `position` can be a part of the batch for `offset`. A process that dies leaves the beginning of a batch up to the end
+/// of a page, or any of its bytes without [`STORED_LAST`].
+pub(super) fn is_torn(map: &Map, position: u32, offset: i64) -> bool {
+    let are_zeros =
+        |bytes: Range<usize>| map.get(bytes).is_none_or(|bytes| bytes.iter().all(|byte| *byte == 0));
+    let start = position as usize;
+    let header = header_at(map, position).filter(|header| header.base_offset == offset);
+    let end = start + header.map_or(BATCH_HEADER_BYTES, |header| header.size_bytes());
+
+    // The very last byte of most batches is a zero, because the last record has no headers.
+    let last_page = (end - 1) / PAGE_BYTES * PAGE_BYTES;
+    are_zeros(start + STORED_LAST.start..start + STORED_LAST.end)
+        || are_zeros(last_page.max(end - TAIL_BYTES)..end)
+}

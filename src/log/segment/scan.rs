@@ -1,0 +1,233 @@
+//! Scans the batches of a segment file: for recovery, and to rebuild indexes and producer state. Waits for the disk.
+
+use std::io;
+use std::sync::Arc;
+
+use ketcd_base::sys::{Map, Volume};
+use ketcd_base::types::LeaderEpoch;
+use ketcd_protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
+
+use super::end::{LastBatch, SegmentEnd};
+use super::list::Row;
+use crate::format::file_names::SegmentFile;
+use crate::format::index::{IndexSums, OffsetEntry, TimeEntry};
+
+/// Bytes read ahead at a time.
+const STRIDE_BYTES: usize = 4 << 20;
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ScanOptions {
+    /// Base offset of the segment, which the first batch must have unless `gaps`.
+    pub base_offset: i64,
+    /// Batches from this offset on may not be synced: their CRC is checked, and an invalid one ends the scan.
+    pub verify_from: i64,
+    /// The last batch of the segment's newest row.
+    pub listed: Option<LastBatch>,
+    /// Whether offsets may be missing, as in a compacted log.
+    pub gaps: bool,
+    /// No batch ends after this offset.
+    pub end_offset: i64,
+    /// `index.interval.bytes`.
+    pub interval_bytes: u32,
+}
+
+impl ScanOptions {
+    /// For a segment whose batches are synced and were checked before. Builds no index.
+    pub const fn known(base_offset: i64) -> Self {
+        Self {
+            base_offset,
+            verify_from: i64::MAX,
+            listed: None,
+            gaps: true,
+            end_offset: i64::MAX,
+            interval_bytes: u32::MAX,
+        }
+    }
+
+    /// Whether the batch at `position` has offsets that can follow the end offset `expected`.
+    pub fn accepts_offsets(&self, position: u32, expected: i64, header: &BatchHeader) -> bool {
+        (header.base_offset == expected || (self.gaps && header.base_offset > expected))
+            && header.next_offset() <= self.end_offset
+            && self
+                .listed_at(position, header)
+                .is_none_or(|listed| listed.next_offset == header.next_offset())
+    }
+
+    fn listed_at(&self, position: u32, header: &BatchHeader) -> Option<LastBatch> {
+        self.listed.filter(|listed| listed.position == position && listed.crc == header.crc)
+    }
+}
+
+/// The result of a scan.
+#[derive(Debug, Clone)]
+pub(crate) struct Scan {
+    /// The end of the last valid batch.
+    pub end: SegmentEnd,
+    /// Epoch of the last valid batch, or -1.
+    pub epoch: LeaderEpoch,
+    /// The entries in the index files, which `index` and `times` continue.
+    pub stored: IndexSums,
+    pub index: Vec<OffsetEntry>,
+    pub times: Vec<TimeEntry>,
+    /// Why the scan ended early; `None` at zeros or at the end of the file.
+    pub stopped_by: Option<String>,
+}
+
+impl Scan {
+    pub fn of_empty(base_offset: i64) -> Self {
+        Self {
+            end: SegmentEnd::of_empty(base_offset),
+            epoch: LeaderEpoch(-1),
+            stored: IndexSums::default(),
+            index: Vec::new(),
+            times: Vec::new(),
+            stopped_by: None,
+        }
+    }
+
+    /// The beginning of a scan that knows nothing of the batches before `position`.
+    pub fn within(base_offset: i64, position: u32) -> Self {
+        let header_sum = (position == 0).then_some(0);
+        let end = SegmentEnd { position, header_sum, ..SegmentEnd::of_empty(base_offset) };
+        Self { end, ..Self::of_empty(base_offset) }
+    }
+
+    /// The result that a scan up to `row` would have.
+    pub fn at(row: &Row) -> Self {
+        let epoch = LeaderEpoch(row.end.last_batch.map_or(-1, |last| last.epoch));
+        Self { end: row.end, epoch, stored: row.indexes, ..Self::of_empty(row.end.base_offset) }
+    }
+
+    /// Adds the next batch to the indexes and moves the end.
+    pub fn add(&mut self, header: &BatchHeader, interval_bytes: u32) {
+        if let Some((entry, time)) = self.end.add(header, interval_bytes) {
+            self.index.push(entry);
+            self.times.extend(time);
+        }
+        self.epoch = LeaderEpoch(header.partition_leader_epoch);
+    }
+
+    /// Adds the time index entry for the largest timestamp.
+    pub fn finish_times(&mut self) {
+        self.times.extend(self.end.next_time_entry());
+    }
+}
+
+/// Scans the file in `map` while its batches are valid, and calls `each` for every batch, with its bytes. Those of a control batch are in
+/// memory.
+pub(crate) fn scan(
+    map: &Map,
+    options: ScanOptions,
+    each: impl FnMut(&BatchHeader, &[u8]),
+) -> io::Result<Scan> {
+    scan_from(map, 0, options, each)
+}
+
+/// As [`scan`], from the batch at `position` on. Indexes of the segment then lack the batches before it.
+pub(crate) fn scan_from(
+    map: &Map,
+    position: u32,
+    options: ScanOptions,
+    each: impl FnMut(&BatchHeader, &[u8]),
+) -> io::Result<Scan> {
+    resume(map, Scan::within(options.base_offset, position), options, each)
+}
+
+/// As [`scan`], after the batches that are `found` already. Reads none of those.
+pub(crate) fn resume(
+    map: &Map,
+    mut found: Scan,
+    options: ScanOptions,
+    mut each: impl FnMut(&BatchHeader, &[u8]),
+) -> io::Result<Scan> {
+    let mut present = found.end.position as usize;
+    loop {
+        let start = found.end.position as usize;
+        let rest = map.len().saturating_sub(start);
+        present = read_ahead(map, present, start + rest.min(BATCH_HEADER_BYTES))?;
+        let head = map.get(start..start + rest.min(BATCH_HEADER_BYTES)).unwrap_or_default();
+        // Zeros are space for later records: the log ends here (rule S7).
+        if head.iter().all(|byte| *byte == 0) {
+            return Ok(found);
+        }
+        let header = match BatchHeader::parse(head) {
+            Ok(header) => header,
+            Err(error) => return Ok(stopped(found, error.to_string())),
+        };
+        let Some(whole) = start.checked_add(header.size_bytes()).filter(|end| *end <= map.len()) else {
+            return Ok(stopped(found, "the batch is longer than the file".to_owned()));
+        };
+        if let Err(reason) = continues(&found, &header, options) {
+            return Ok(stopped(found, reason));
+        }
+        if header.next_offset() > options.verify_from {
+            present = read_ahead(map, present, whole)?;
+            if let Err(error) = header.verify_crc(map.get(start..whole).unwrap_or_default()) {
+                return Ok(stopped(found, error.to_string()));
+            }
+        }
+        if header.is_control() {
+            present = read_ahead(map, present, whole)?;
+        }
+        found.add(&header, options.interval_bytes);
+        each(&header, map.get(start..whole).unwrap_or_default());
+    }
+}
+
+/// Maps the file of a segment, whole.
+pub(crate) fn map_segment(volume: &Arc<Volume>, directory: &str, base_offset: i64) -> io::Result<Map> {
+    map_file(volume, &SegmentFile::Log.path(directory, base_offset))
+}
+
+pub(crate) fn map_file(volume: &Arc<Volume>, path: &str) -> io::Result<Map> {
+    let file = volume.open_file(path)?;
+    // Positions have 32 bits.
+    file.map(usize::try_from(file.size()?).unwrap_or(usize::MAX).min(u32::MAX as usize))
+}
+
+/// Builds the indexes of a segment whose batches are valid up to `end_position`.
+pub(crate) fn index_of(
+    map: &Map,
+    base_offset: i64,
+    end_position: u32,
+    interval_bytes: u32,
+) -> io::Result<Scan> {
+    let options = ScanOptions { interval_bytes, ..ScanOptions::known(base_offset) };
+    let mut found = scan(&map.first(end_position as usize), options, |_, _| {})?;
+    found.finish_times();
+    Ok(found)
+}
+
+/// The position after the batch at `position`.
+pub(crate) fn next_position(position: u32, header: &BatchHeader) -> u32 {
+    position.saturating_add(u32::try_from(header.size_bytes()).unwrap_or(u32::MAX))
+}
+
+fn stopped(mut found: Scan, reason: String) -> Scan {
+    found.stopped_by = Some(reason);
+    found
+}
+
+/// Checks that `header` continues the log: offsets are contiguous, epochs do not decrease (rule S8).
+pub(crate) fn continues(found: &Scan, header: &BatchHeader, options: ScanOptions) -> Result<(), String> {
+    let expected = found.end.offset;
+    if !options.accepts_offsets(found.end.position, expected, header) {
+        return Err(format!("base offset {} follows end offset {expected}", header.base_offset));
+    }
+    let epoch = LeaderEpoch(header.partition_leader_epoch);
+    let listed = options.listed_at(found.end.position, header);
+    if epoch < found.epoch || listed.is_some_and(|listed| listed.epoch != epoch.get()) {
+        return Err(format!("leader epoch {epoch} follows {}", found.epoch));
+    }
+    Ok(())
+}
+
+/// Reads the bytes up to `needed` into memory, with read-ahead; returns the end of the loaded bytes.
+pub(crate) fn read_ahead(map: &Map, present: usize, needed: usize) -> io::Result<usize> {
+    if needed <= present {
+        return Ok(present);
+    }
+    let end = needed.saturating_add(STRIDE_BYTES).min(map.len());
+    map.populate(present..end)?;
+    Ok(end)
+}

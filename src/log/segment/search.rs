@@ -1,0 +1,188 @@
+//! Finds batches in a segment: by its sparse index, and from there by their headers.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use ketcd_base::sys::Map;
+use ketcd_protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
+use parking_lot::RwLock;
+
+use super::index::Index;
+use super::scan::next_position;
+use super::{BlockingIo, Segment};
+use crate::error::ReadError;
+use crate::format::index::IndexEntry;
+use crate::format::offset;
+
+#[allow(clippy::cast_possible_truncation)] // It is 61.
+const HEADER_BYTES: u32 = BATCH_HEADER_BYTES as u32;
+
+impl Segment {
+    /// The position of the batch or the hole with `offset`, or the end of the segment if all batches end before it.
+    pub fn position_of(self: &Arc<Self>, map: &Map, offset: i64) -> Result<u32, BlockingIo> {
+        let (end_offset, end_position) = self.tail();
+        if offset >= end_offset {
+            return Ok(end_position);
+        }
+        if let Some(hole) = self.hole_ahead_of(offset).filter(|hole| hole.offsets.start <= offset) {
+            return Ok(hole.bytes.start);
+        }
+        self.walk(map, self.floor(offset)?, offset)
+    }
+
+    /// The position from the index where a search for `offset` begins.
+    fn floor(self: &Arc<Self>, offset: i64) -> Result<u32, BlockingIo> {
+        let relative = u32::try_from((offset - self.base_offset).max(0)).unwrap_or(u32::MAX);
+        if relative == 0 {
+            return Ok(0);
+        }
+        let floor = self.floor_in(&self.indexes.offsets, |entry| entry.relative_offset <= relative)?;
+        Ok(floor.map_or(0, |entry| entry.position).max(self.end_of_holes_before(offset)))
+    }
+
+    /// The last entry of one of this segment's indexes for which `holds` is true.
+    pub fn floor_in<E: IndexEntry>(
+        self: &Arc<Self>,
+        index: &RwLock<Index<E>>,
+        holds: impl Fn(&E) -> bool,
+    ) -> Result<Option<E>, BlockingIo> {
+        index.read().floor(holds).map_err(|needed| BlockingIo::Index(Arc::clone(self), E::FILE, needed))
+    }
+
+    /// The first batch at or after `position` that ends at or after `offset`.
+    fn walk(self: &Arc<Self>, map: &Map, mut position: u32, offset: i64) -> Result<u32, BlockingIo> {
+        let end_position = self.size_bytes();
+        while position < end_position {
+            let header = self.header_at(map, position, end_position)?;
+            if header.last_offset() >= offset {
+                return Ok(position);
+            }
+            position = next_position(position, &header);
+        }
+        Ok(end_position)
+    }
+
+    /// The position of the batch with `offset`, which must be in the segment. If index and headers do not lead to that batch, they
+    /// are checked first: base offsets have no checksum, and a wrong one could hide a batch. With `is_compacted` the batch may be
+    /// missing; then this returns the next one.
+    pub fn position_with(
+        self: &Arc<Self>,
+        map: &Map,
+        offset: i64,
+        is_compacted: bool,
+    ) -> Result<u32, BlockingIo> {
+        let floor = self.floor(offset)?;
+        let position = self.walk(map, floor, offset)?;
+        let (end_offset, end_position) = self.tail();
+        let leads_there = position < end_position
+            && self.header_at(map, position, end_position)?.base_offset <= offset.max(self.base_offset);
+        // A correct entry leads to a batch before the offset.
+        let is_gap = is_compacted && (position > floor || floor == 0);
+        if leads_there || is_gap || offset >= end_offset {
+            return Ok(position);
+        }
+
+        let is_sealed = self.is_sealed();
+        let is_certain = if is_sealed {
+            self.index_checked.load(Ordering::Acquire)
+        } else {
+            self.unchecked(0..end_position).is_none()
+        };
+        match (is_certain, is_sealed) {
+            (false, _) => Err(BlockingIo::Check(Arc::clone(self), 0..end_position)),
+            (true, true) => Ok(position),
+            // The index may have been loaded from a file.
+            (true, false) => self.walk(map, self.end_of_holes_before(offset), offset),
+        }
+    }
+
+    /// The last batch boundary at or before `limit`, searched from the boundary `from`, and the offset at that boundary.
+    pub fn boundary_before(
+        self: &Arc<Self>,
+        map: &Map,
+        from: u32,
+        limit: u32,
+    ) -> Result<(u32, Option<i64>), BlockingIo> {
+        let (_, end_position) = self.tail();
+        let floor = self.floor_in(&self.indexes.offsets, |entry| entry.position <= limit)?;
+
+        let mut position = floor.map_or(0, |entry| entry.position).max(from);
+        let mut next_offset = None;
+        while position < end_position {
+            let header = self.header_at(map, position, end_position)?;
+            let next = next_position(position, &header);
+            if next > limit {
+                return Ok((position, Some(header.base_offset)));
+            }
+            next_offset = Some(header.next_offset());
+            position = next;
+        }
+        Ok((position, next_offset))
+    }
+
+    /// The header of the batch at `position`, a boundary before `end_position`.
+    pub fn header_at(
+        self: &Arc<Self>,
+        map: &Map,
+        position: u32,
+        end_position: u32,
+    ) -> Result<BatchHeader, BlockingIo> {
+        let end = position.saturating_add(HEADER_BYTES).min(end_position);
+        if !self.is_hot(position) {
+            self.probe(map, position..end)?;
+        }
+
+        let bytes = map.get(position as usize..end as usize).unwrap_or_default();
+        let header = BatchHeader::parse(bytes).map_err(|error| self.damaged(position, &error.to_string()))?;
+        if next_position(position, &header) > end_position {
+            return Err(self.damaged(position, "the batch is longer than the segment"));
+        }
+        Ok(header)
+    }
+
+    /// Checks that the batches in `chunk`, which begins at `position`, have the `offsets` for which they were read. A client can verify
+    /// everything else, but no checksum covers a base offset, and another program may have changed the file since the last check.
+    pub fn check_offsets(
+        &self,
+        mut chunk: &[u8],
+        position: u32,
+        offsets: Range<i64>,
+        may_have_gaps: impl Fn() -> bool,
+    ) -> Result<(), BlockingIo> {
+        let wrong = || self.damaged(position, "the offset of a batch has changed");
+        let mut least = self.base_offset;
+        let mut next = offsets.start.max(least);
+
+        while !chunk.is_empty() {
+            let header = BatchHeader::parse(chunk).map_err(|_| wrong())?;
+            let begins_right = least <= header.base_offset && (header.base_offset <= next || may_have_gaps());
+            if !begins_right || !(next..offsets.end).contains(&header.last_offset()) {
+                return Err(wrong());
+            }
+
+            next = header.next_offset();
+            least = next;
+            chunk = chunk.get(header.size_bytes()..).ok_or_else(wrong)?;
+        }
+        Ok(())
+    }
+
+    fn damaged(&self, position: u32, reason: &str) -> BlockingIo {
+        BlockingIo::Failed(ReadError::Damaged {
+            segment: offset(self.base_offset),
+            position,
+            reason: reason.into(),
+        })
+    }
+
+    /// The whole batch at `position` and its header. May block on the disk.
+    pub fn batch_at(&self, map: &Map, position: u32) -> Option<(BatchHeader, Bytes)> {
+        let end = self.size_bytes() as usize;
+        let start = position as usize;
+        let header = BatchHeader::parse(map.get(start..end)?).ok()?;
+        let bytes = map.slice(start..start.checked_add(header.size_bytes())?)?;
+        (start + bytes.len() <= end).then_some((header, bytes))
+    }
+}

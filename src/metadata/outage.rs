@@ -1,0 +1,82 @@
+//! Which uses of etcd fail, and since when. An outage lasts while any of them does.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// What a broker needs of etcd. Each can fail while the others work. The failure of an earlier one explains those of the later ones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Traffic {
+    /// The registration and the renewals.
+    Lease,
+    /// Reads and transactions.
+    Requests,
+    Watch,
+}
+
+/// Times are those of [`ketcd_base::types::Clock::elapsed`].
+#[derive(Default)]
+pub(super) struct Outages {
+    causes: BTreeMap<Traffic, String>,
+    /// When the current outage began.
+    since: Option<Duration>,
+    /// The sum of those that have ended.
+    ended: Duration,
+}
+
+impl Outages {
+    /// Returns whether an outage begins with this failure.
+    pub fn fails(&mut self, traffic: Traffic, why: &str, now: Duration) -> bool {
+        let begins = self.since.is_none();
+        self.since.get_or_insert(now);
+        self.causes.insert(traffic, why.to_owned());
+        begins
+    }
+
+    /// Returns the length of the outage, if it ends with this success.
+    pub fn works(&mut self, traffic: Traffic, now: Duration) -> Option<Duration> {
+        self.causes.remove(&traffic);
+        if !self.causes.is_empty() {
+            return None;
+        }
+
+        let lasted = now.saturating_sub(self.since.take()?);
+        self.ended += lasted;
+        Some(lasted)
+    }
+
+    pub fn cause(&self) -> Option<String> {
+        self.causes.values().next().cloned()
+    }
+
+    pub fn cause_of(&self, traffic: Traffic) -> Option<String> {
+        self.causes.get(&traffic).cloned()
+    }
+
+    pub fn current(&self, now: Duration) -> Option<Duration> {
+        self.since.map(|since| now.saturating_sub(since))
+    }
+
+    pub fn total(&self, now: Duration) -> Duration {
+        self.ended + self.current(now).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn renewal_does_not_end_the_outage_of_the_watch() {
+        let seconds = Duration::from_secs;
+        let mut outages = Outages::default();
+        assert!(outages.fails(Traffic::Watch, "stuck", seconds(1)));
+        assert!(!outages.fails(Traffic::Lease, "refused", seconds(2)));
+        assert_eq!(outages.cause().unwrap(), "refused");
+
+        assert_eq!(outages.works(Traffic::Lease, seconds(3)), None);
+        assert_eq!(outages.cause().unwrap(), "stuck");
+
+        assert_eq!(outages.works(Traffic::Watch, seconds(5)), Some(seconds(4)));
+        assert_eq!(outages.total(seconds(9)), seconds(4));
+    }
+}

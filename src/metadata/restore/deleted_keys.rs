@@ -1,0 +1,91 @@
+//! Finds keys that another program has deleted: their absence is no decision of the cluster, and does not mean the defaults. Pure.
+
+use std::collections::BTreeSet;
+
+use imbl::ordmap::DiffItem;
+use ketcd_base::types::{TopicId, TopicName};
+
+use super::held;
+use crate::backup::difference::{Difference, Risk};
+use crate::error::MetadataError;
+use crate::image::ClusterImage;
+use crate::keys::{ConfigEntity, Key};
+
+/// The settings whose keys `fresh` lacks, although no broker can have deleted them. Linear in the changes.
+pub fn settings(known: &ClusterImage, fresh: &ClusterImage) -> Vec<Difference> {
+    let has_earlier_version =
+        known.brokers.values().chain(fresh.brokers.values()).any(|live| !live.keeps_empty_keys);
+    if has_earlier_version
+        || known.cluster_id != fresh.cluster_id
+        || known.position().restore() != fresh.position().restore()
+    {
+        return Vec::new();
+    }
+
+    let mut lost = Vec::new();
+    for change in known.configs.diff(&fresh.configs) {
+        if let DiffItem::Remove(entity, entries) = change
+            && should_have_key(known, fresh, entity)
+        {
+            lost.extend(entries.iter().map(|(name, value)| {
+                let what = format!("{entity}: {name} is removed, because its key was deleted in etcd");
+                let harm = Risk::Entry { name: name.clone(), safer: Some(value.clone()) };
+                Difference::new(Key::Config(entity.clone()), what, Some(harm))
+            }));
+        }
+    }
+    lost
+}
+
+fn should_have_key(known: &ClusterImage, fresh: &ClusterImage, entity: &ConfigEntity) -> bool {
+    let key = Key::Config(entity.clone());
+    if !key.stays_when_empty() || fresh.revision_of(&key).is_some() {
+        return false;
+    }
+
+    // The key goes with the deletion of its topic, which may have been undone since.
+    let ConfigEntity::Topic(name) = entity else { return true };
+    fresh
+        .topic(name.as_str())
+        .is_some_and(|topic| known.revision_of(&Key::TopicById(topic.id)) == Some(topic.mod_revision))
+}
+
+/// Those of the topics `with_deleted_keys` that `fresh` lacks altogether, and whose names are neither in use nor held.
+pub fn topics(
+    known: &ClusterImage,
+    fresh: &ClusterImage,
+    with_deleted_keys: &BTreeSet<TopicId>,
+) -> Vec<Difference> {
+    let is_free =
+        |name: &TopicName| !fresh.topic_names.contains_key(name) && !held::has_vanished(fresh, name.as_str());
+    with_deleted_keys
+        .iter()
+        .filter_map(|id| known.topic_by_id(*id))
+        .filter(|topic| !fresh.topics.contains_key(&topic.id) && is_free(&topic.name))
+        .map(|topic| {
+            let what = format!("topic {} vanishes, because its keys were deleted in etcd", topic.name);
+            Difference::new(Key::TopicById(topic.id), what, Some(Risk::TopicVanishes))
+        })
+        .collect()
+}
+
+/// The error for a topic that has lost one of its two keys. No command could use or delete it.
+pub fn half_of_topic(known: &ClusterImage, fresh: &ClusterImage) -> Option<MetadataError> {
+    let was_whole = |key: &Key| match key {
+        Key::TopicByName(name) => known.topic_names.contains_key(name),
+        key => known.revision_of(key).is_some(),
+    };
+    let key = missing_halves(fresh).find(was_whole)?;
+    Some(MetadataError::ChangeRolledBack { lost: format!("lacks the key {key}") })
+}
+
+/// Each topic in use has a key for its id and one for its name. Returns those that are missing beside the other.
+pub fn missing_halves(image: &ClusterImage) -> impl Iterator<Item = Key> {
+    let without_id = image.topic_names.values().filter(|id| !image.topics.contains_key(*id));
+    let without_name =
+        image.topics.values().filter(|topic| !topic.deleting && !image.topic_names.contains_key(&topic.name));
+    let missing = without_id
+        .map(|id| Key::TopicById(*id))
+        .chain(without_name.map(|topic| Key::TopicByName(topic.name.clone())));
+    missing.filter(|key| !image.unreadable.contains(key))
+}

@@ -1,0 +1,291 @@
+//! The metadata of Apache Kafka 2.8 to 3.9 in ZooKeeper (`ZkData.scala`), as the model that the metadata log fills too. Pure.
+
+mod settings;
+#[cfg(test)]
+mod tests;
+mod znodes;
+
+use std::collections::BTreeMap;
+
+use ketcd_base::types::words::list;
+use ketcd_base::types::{TopicId, ids};
+use ketcd_security::authorizer::{Operation, PatternType, Permission, ResourceType};
+use serde::Deserialize;
+use uuid::Uuid;
+
+pub use self::znodes::{ZnodeError, Znodes};
+use super::kraft::{KafkaMetadata, KafkaTopic};
+use super::kraft_records::{AccessControlEntry, Partition};
+use super::replicas::Difference;
+
+const CLUSTER_ID: &str = "/cluster/id";
+const CONTROLLER_EPOCH: &str = "/controller_epoch";
+const TOPICS: &str = "/brokers/topics";
+const LITERAL_ACLS: &str = "/kafka-acl";
+const PREFIXED_ACLS: &str = "/kafka-acl-extended/prefixed";
+const PRODUCER_IDS: &str = "/latest_producer_id_block";
+const TOKENS: &str = "/delegation_token/tokens";
+const CONSUMERS: &str = "/consumers";
+const DELETIONS: &str = "/admin/delete_topics";
+const REASSIGNMENTS: &str = "/admin/reassign_partitions";
+const MIGRATION: &str = "/migration";
+const BROKERS: &str = "/brokers/ids";
+
+/// The znodes to read, each with the number of levels below it. Brokers come last, so that one that starts meanwhile is noticed.
+pub const SUBTREES: [(&str, usize); 13] = [
+    (CLUSTER_ID, 0),
+    (CONTROLLER_EPOCH, 0),
+    (TOPICS, 4),
+    ("/config", 4),
+    (LITERAL_ACLS, usize::MAX),
+    (PREFIXED_ACLS, usize::MAX),
+    (PRODUCER_IDS, 0),
+    (TOKENS, 1),
+    (CONSUMERS, 1),
+    (DELETIONS, 1),
+    (REASSIGNMENTS, 0),
+    (MIGRATION, 0),
+    (BROKERS, 1),
+];
+
+/// A stopped cluster.
+#[derive(Debug, Clone, PartialEq)]
+pub struct ZooKeeperCluster {
+    pub cluster_id: String,
+    /// It increases when a broker starts again.
+    pub controller_epoch: i32,
+    pub metadata: KafkaMetadata,
+    /// What the model has no place for.
+    pub differences: Vec<Difference>,
+}
+
+/// Why a cluster cannot be taken over.
+#[derive(Debug, thiserror::Error)]
+pub enum Refusal {
+    #[error("ZooKeeper has no cluster of Kafka here: {CLUSTER_ID} is missing")]
+    NoCluster,
+    #[error("brokers are still registered in ZooKeeper: {0}")]
+    Registered(String),
+    #[error("the reassignment of these partitions is unfinished: {0}")]
+    Reassigning(String),
+    #[error("the deletion of these topics is unfinished: {0}")]
+    Deleting(String),
+    #[error("a migration to KRaft has begun: ZooKeeper has {MIGRATION}")]
+    Migrating,
+    #[error(transparent)]
+    Invalid(#[from] ZnodeError),
+}
+
+impl Refusal {
+    pub const fn repair(&self) -> &'static str {
+        match self {
+            Self::NoCluster => "give the whole value of zookeeper.connect, with its path: HOSTS/CHROOT",
+            Self::Registered(_) => {
+                "stop all brokers; one that was killed stays until zookeeper.session.timeout.ms has passed"
+            }
+            Self::Reassigning(_) => {
+                "start Kafka, and let it finish or cancel it: kafka-reassign-partitions --cancel"
+            }
+            Self::Deleting(_) => "start all brokers of Kafka, and stop them when the topics are gone",
+            Self::Migrating => "finish it and adopt without ZooKeeper, or revert it as Kafka's manual says",
+            Self::Invalid(_) => "look at it with zookeeper-shell",
+        }
+    }
+}
+
+#[derive(Deserialize)]
+struct ClusterZnode {
+    id: String,
+}
+
+type ReplicasByPartition = BTreeMap<i32, Vec<i32>>;
+
+#[derive(Deserialize)]
+struct TopicZnode {
+    topic_id: Option<String>,
+    partitions: ReplicasByPartition,
+    #[serde(default)]
+    adding_replicas: ReplicasByPartition,
+    #[serde(default)]
+    removing_replicas: ReplicasByPartition,
+}
+
+#[derive(Deserialize)]
+struct StateZnode {
+    leader: i32,
+    leader_epoch: i32,
+    isr: Vec<i32>,
+}
+
+#[derive(Deserialize)]
+struct ReassignmentsZnode {
+    partitions: Vec<Reassignment>,
+}
+
+#[derive(Deserialize)]
+struct Reassignment {
+    topic: String,
+    partition: i32,
+}
+
+#[derive(Deserialize)]
+struct ProducerIdsZnode {
+    block_end: String,
+}
+
+#[derive(Deserialize)]
+struct AclsZnode {
+    acls: Vec<Acl>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Acl {
+    principal: String,
+    permission_type: String,
+    operation: String,
+    host: String,
+}
+
+/// Interprets the znodes of [`SUBTREES`].
+pub fn read(znodes: &Znodes) -> Result<ZooKeeperCluster, Refusal> {
+    let ClusterZnode { id: cluster_id } = znodes.json(CLUSTER_ID)?.ok_or(Refusal::NoCluster)?;
+    if znodes.contains(MIGRATION) {
+        return Err(Refusal::Migrating);
+    }
+    refuse_any(znodes.children(BROKERS), Refusal::Registered)?;
+    refuse_any(znodes.children(DELETIONS), Refusal::Deleting)?;
+
+    let mut metadata = KafkaMetadata {
+        topics: topics(znodes, &cluster_id)?,
+        acls: (1..).map(Uuid::from_u128).zip(acls(znodes)?).collect(),
+        tokens: znodes.children(TOKENS).map(str::to_owned).collect(),
+        producer_ids_next: next_producer_id(znodes)?,
+        ..KafkaMetadata::default()
+    };
+    refuse_any(reassignments(znodes, &metadata)?, Refusal::Reassigning)?;
+
+    let mut differences = settings::add_to(&mut metadata, znodes)?;
+    let old_groups = list(znodes.children(CONSUMERS));
+    if !old_groups.is_empty() {
+        differences.push(Difference {
+            what: format!("groups {old_groups}"),
+            why: "left out: their consumers keep offsets in ZooKeeper".to_owned(),
+        });
+    }
+
+    let controller_epoch = znodes.json(CONTROLLER_EPOCH)?.unwrap_or_default();
+    Ok(ZooKeeperCluster { cluster_id, controller_epoch, metadata, differences })
+}
+
+/// The id of a topic that has none, because `inter.broker.protocol.version` is below 2.8. All parts of an adoption get the same.
+pub fn derived_topic_id(cluster_id: &str, name: &str) -> TopicId {
+    TopicId::new(ids::derive_uuid(format!("{cluster_id}/{name}").as_bytes())).unwrap_or(TopicId::ZERO)
+}
+
+fn refuse_any(
+    names: impl IntoIterator<Item = impl std::fmt::Display>,
+    refusal: fn(String) -> Refusal,
+) -> Result<(), Refusal> {
+    let names = list(names);
+    if names.is_empty() { Ok(()) } else { Err(refusal(names)) }
+}
+
+fn topics(znodes: &Znodes, cluster_id: &str) -> Result<BTreeMap<TopicId, KafkaTopic>, ZnodeError> {
+    let mut topics = BTreeMap::new();
+    for name in znodes.children(TOPICS) {
+        let path = format!("{TOPICS}/{name}");
+        let znode: TopicZnode = znodes.json(&path)?.ok_or_else(|| ZnodeError::new(&path, "it is empty"))?;
+        let stored = znode.topic_id.as_deref().map(ids::decode_uuid).transpose();
+        let stored = stored.map_err(|error| ZnodeError::new(&path, error))?.and_then(TopicId::new);
+        let id = stored.unwrap_or_else(|| derived_topic_id(cluster_id, name));
+
+        let topic = KafkaTopic { name: name.to_owned(), partitions: partitions(znodes, &path, id, znode)? };
+        if let Some(other) = topics.insert(id, topic) {
+            return Err(ZnodeError::new(&path, format!("the topic {} has the same id", other.name)));
+        }
+    }
+    Ok(topics)
+}
+
+fn partitions(
+    znodes: &Znodes,
+    path: &str,
+    topic_id: TopicId,
+    mut topic: TopicZnode,
+) -> Result<BTreeMap<i32, Partition>, ZnodeError> {
+    let mut partitions = BTreeMap::new();
+    for (index, replicas) in topic.partitions {
+        // A partition has no state until its first election.
+        let state = znodes.json(&format!("{path}/partitions/{index}/state"))?;
+        let StateZnode { leader, leader_epoch, isr } =
+            state.unwrap_or_else(|| StateZnode { leader: -1, leader_epoch: 0, isr: replicas.clone() });
+        let partition = Partition {
+            partition_id: index,
+            topic_id,
+            replicas,
+            isr,
+            leader,
+            leader_epoch,
+            adding_replicas: topic.adding_replicas.remove(&index).unwrap_or_default(),
+            removing_replicas: topic.removing_replicas.remove(&index).unwrap_or_default(),
+            ..Partition::default()
+        };
+        partitions.insert(index, partition);
+    }
+    Ok(partitions)
+}
+
+/// The partitions that are being reassigned, and those for which a tool has asked in ZooKeeper.
+fn reassignments(znodes: &Znodes, metadata: &KafkaMetadata) -> Result<Vec<String>, ZnodeError> {
+    let requested =
+        znodes.json::<ReassignmentsZnode>(REASSIGNMENTS)?.into_iter().flat_map(|it| it.partitions);
+    let mut names: Vec<String> = requested.map(|it| format!("{}-{}", it.topic, it.partition)).collect();
+    for topic in metadata.topics.values() {
+        let is_moving = |it: &&Partition| !it.adding_replicas.is_empty() || !it.removing_replicas.is_empty();
+        names.extend(
+            topic
+                .partitions
+                .values()
+                .filter(is_moving)
+                .map(|it| format!("{}-{}", topic.name, it.partition_id)),
+        );
+    }
+    names.sort();
+    names.dedup();
+    Ok(names)
+}
+
+fn next_producer_id(znodes: &Znodes) -> Result<i64, ZnodeError> {
+    let Some(ProducerIdsZnode { block_end }) = znodes.json(PRODUCER_IDS)? else { return Ok(0) };
+    let last: i64 = block_end.parse().map_err(|error| ZnodeError::new(PRODUCER_IDS, error))?;
+    Ok(last.saturating_add(1))
+}
+
+fn acls(znodes: &Znodes) -> Result<Vec<AccessControlEntry>, ZnodeError> {
+    let mut entries = Vec::new();
+    for (root, pattern) in [(LITERAL_ACLS, PatternType::Literal), (PREFIXED_ACLS, PatternType::Prefixed)] {
+        for (kind, name) in znodes.below(root).filter_map(|rest| rest.split_once('/')) {
+            let path = format!("{root}/{kind}/{name}");
+            for acl in znodes.json::<AclsZnode>(&path)?.into_iter().flat_map(|znode| znode.acls) {
+                entries.push(AccessControlEntry {
+                    resource_type: named(&ResourceType::ALL, kind, &path)?.code(),
+                    resource_name: name.to_owned(),
+                    pattern_type: pattern.code(),
+                    operation: named(&Operation::ALL, &acl.operation, &path)?.code(),
+                    permission_type: named(&Permission::ALL, &acl.permission_type, &path)?.code(),
+                    principal: acl.principal,
+                    host: acl.host,
+                    ..AccessControlEntry::default()
+                });
+            }
+        }
+    }
+    Ok(entries)
+}
+
+/// Kafka reads these names in any case.
+fn named<T: Copy + ToString>(all: &[T], name: &str, path: &str) -> Result<T, ZnodeError> {
+    let found = all.iter().find(|one| one.to_string().eq_ignore_ascii_case(name));
+    found.copied().ok_or_else(|| ZnodeError::new(path, format!("{name:?} is unknown")))
+}

@@ -1,0 +1,268 @@
+//! What a broker knows of its links to the others: which are broken, which have only just come back, and which are slow. Pure.
+//!
+//! A link is as bad as the worse of its two ends finds it. Each end reports only what it has seen itself, so that two brokers do not keep
+//! each other's suspicion alive. Times are readings of the caller's clock.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ketcd_base::types::BrokerId;
+pub use ketcd_client::reports::LinkState;
+
+/// The first and the longest time for which a link must work again before it is up, in timeouts.
+const FIRST_PAUSE: u32 = 2;
+const LONGEST_PAUSE: u32 = 64;
+/// After a link has been up for this many timeouts, its next failure counts as the first.
+const FORGOTTEN_AFTER: u32 = 200;
+/// Outages that are shorter than the timeout add up if they take more than one in this many parts of the time.
+const OUTAGE_SHARE: u32 = 10;
+
+/// A write that waits this long for a follower is slow.
+pub const SLOW_WRITE: Duration = Duration::from_secs(1);
+/// A follower is slow when writes to it have been slow for this time in total.
+const SLOW_IN_TOTAL: Duration = Duration::from_secs(3);
+/// The total begins again after this time without a slow write.
+const SLOW_REMEMBERED: Duration = Duration::from_secs(10);
+
+/// The links of a broker, by the broker at the other end. A missing link is up.
+pub type LinkTable = BTreeMap<BrokerId, Link>;
+
+/// The link to one process of another broker.
+#[derive(Debug, Clone, Default)]
+pub struct Link {
+    timeout: Duration,
+    own: LinkState,
+    own_since: Duration,
+    /// What the other end has reported last.
+    reported: LinkState,
+    /// How long the link must work after a failure.
+    pause: Duration,
+    up_until: Duration,
+    broken_at: Duration,
+    responded_at: Option<Duration>,
+    round_trip: Duration,
+    /// When the recent outages are forgotten.
+    outages_until: Duration,
+    slow_for: Duration,
+    slow_at: Duration,
+}
+
+impl Link {
+    /// `timeout` is `broker.link.timeout.ms`.
+    pub fn new(timeout: Duration) -> Self {
+        Self { timeout, ..Self::default() }
+    }
+
+    pub fn state(&self) -> LinkState {
+        self.own.max(self.reported)
+    }
+
+    /// The state without the report of the other end.
+    pub const fn own_state(&self) -> LinkState {
+        self.own
+    }
+
+    pub const fn pause(&self) -> Duration {
+        self.pause
+    }
+
+    /// When the link was last up, if it is not up now.
+    pub const fn up_until(&self) -> Duration {
+        self.up_until
+    }
+
+    /// When the link broke, if it is broken now.
+    pub fn broken_at(&self) -> Option<Duration> {
+        (self.state() == LinkState::Broken).then_some(self.broken_at)
+    }
+
+    /// Whether it is in doubt that large packets pass. A broker that has restarted knows nothing of the failures before.
+    pub fn needs_large_probe(&self) -> bool {
+        self.own == LinkState::Broken || self.responded_at.is_none()
+    }
+
+    pub fn has_responded_since(&self, time: Duration) -> bool {
+        self.state() != LinkState::Broken && self.responded_at > Some(time)
+    }
+
+    /// How long the other host may be silent from `now` on. Recent outages shorten that time, and the queues of a full link extend it.
+    pub fn silence_limit(&self, now: Duration) -> Duration {
+        let outages = self.outages_until.saturating_sub(now) / OUTAGE_SHARE;
+        self.timeout.saturating_sub(outages).max(self.timeout / 3) + self.round_trip * 2
+    }
+
+    /// The time that a request gets in addition on a full link, where TCP may have to repeat a packet more than once.
+    pub fn extra_time(&self) -> Duration {
+        self.round_trip * 8
+    }
+
+    /// Whether the link has been broken for longer than it takes to react to that.
+    pub fn is_long_broken(&self, now: Duration) -> bool {
+        self.broken_at().is_some_and(|at| now > at + self.reaction_time())
+    }
+
+    pub fn reaction_time(&self) -> Duration {
+        self.timeout * 2
+    }
+
+    /// When a reaction to the present failure may be repeated that was last tried `at` that time. The pause doubles with each attempt.
+    pub fn next_attempt_after(&self, at: Duration) -> Duration {
+        let failed_for = at.saturating_sub(self.up_until);
+        at + failed_for.clamp(self.timeout * FIRST_PAUSE, self.timeout * LONGEST_PAUSE)
+    }
+
+    /// The other host has responded to a packet after `round_trip`. All packets of the `outage` before that one were lost.
+    pub fn host_responded(&mut self, round_trip: Duration, outage: Duration, now: Duration) {
+        // The queues of a full link run empty now and then, so one quick response says little.
+        self.round_trip = round_trip.max(self.round_trip * 3 / 4);
+
+        let until = self.outages_until.max(now) + outage * OUTAGE_SHARE;
+        self.outages_until = until.min(now + self.timeout * OUTAGE_SHARE);
+    }
+
+    /// The other broker has responded to a probe, and finds the link in the state `reported`.
+    pub fn responded(&mut self, reported: LinkState, now: Duration) {
+        let has_paused = now.saturating_sub(self.own_since) >= self.pause;
+        let own = match self.own {
+            // A broker that has never responded before was still starting.
+            LinkState::Broken if self.responded_at.is_none() => LinkState::Up,
+            LinkState::Broken => LinkState::Recovering,
+            LinkState::Recovering if has_paused => LinkState::Up,
+            unchanged => unchanged,
+        };
+        self.responded_at = Some(now);
+        self.change(own, reported, now);
+    }
+
+    /// A probe or a fetch has failed.
+    pub fn failed(&mut self, now: Duration) {
+        if self.own == LinkState::Up && self.responded_at.is_some() {
+            if now.saturating_sub(self.own_since) >= self.timeout * FORGOTTEN_AFTER {
+                self.pause = Duration::ZERO;
+            }
+            self.pause = (self.pause * 2).clamp(self.timeout * FIRST_PAUSE, self.timeout * LONGEST_PAUSE);
+        }
+        self.change(LinkState::Broken, self.reported, now);
+    }
+
+    fn change(&mut self, own: LinkState, reported: LinkState, now: Duration) {
+        match self.state() {
+            LinkState::Up => {
+                self.up_until = now;
+                self.broken_at = now;
+            }
+            LinkState::Recovering => self.broken_at = now,
+            // The writes have waited because of the failure.
+            LinkState::Broken => self.slow_for = Duration::ZERO,
+        }
+
+        if own != self.own {
+            self.own_since = now;
+        }
+        self.own = own;
+        self.reported = reported;
+    }
+
+    /// A slow write has waited for this follower for another `time`.
+    pub fn delayed_write(&mut self, time: Duration, now: Duration) {
+        if now.saturating_sub(self.slow_at) > SLOW_REMEMBERED {
+            self.slow_for = Duration::ZERO;
+        }
+        self.slow_for += time;
+        self.slow_at = now;
+    }
+
+    pub fn is_slow(&self, now: Duration) -> bool {
+        let is_recent = now.saturating_sub(self.slow_at) <= SLOW_REMEMBERED;
+        self.state() == LinkState::Up && self.slow_for >= SLOW_IN_TOTAL && is_recent
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::secs;
+
+    fn working() -> Link {
+        let mut link = Link::new(secs(3));
+        link.responded(LinkState::Up, secs(0));
+        link
+    }
+
+    /// Breaks the link at the second `now`, and returns the seconds for which it must then respond.
+    fn seconds_to_recover(link: &mut Link, now: &mut u64) -> u64 {
+        let begun = *now;
+        link.failed(secs(begun));
+        loop {
+            link.responded(LinkState::Up, secs(*now));
+            if link.state() == LinkState::Up {
+                return *now - begun;
+            }
+            *now += 1;
+        }
+    }
+
+    #[test]
+    fn pause_doubles_with_each_failure_until_the_link_has_worked_for_long() {
+        let mut link = working();
+        let mut now = 1;
+        let pauses = [(); 7].map(|()| seconds_to_recover(&mut link, &mut now));
+        assert_eq!(pauses, [6, 12, 24, 48, 96, 192, 192]);
+
+        now += 600;
+        assert_eq!(seconds_to_recover(&mut link, &mut now), 6);
+    }
+
+    #[test]
+    fn failure_during_the_pause_begins_the_same_pause_again() {
+        let mut link = working();
+        link.failed(secs(1));
+        link.responded(LinkState::Up, secs(2));
+        assert_eq!(seconds_to_recover(&mut link, &mut 7), 6);
+    }
+
+    #[test]
+    fn broker_that_was_slow_to_start_has_no_pause() {
+        assert_eq!(seconds_to_recover(&mut Link::new(secs(3)), &mut 1), 0);
+    }
+
+    #[test]
+    fn report_of_the_other_end_breaks_the_link_but_is_not_reported_back() {
+        let mut link = working();
+        link.responded(LinkState::Broken, secs(1));
+        link.responded(LinkState::Broken, secs(2));
+        assert_eq!(link.broken_at(), Some(secs(1)));
+        assert_eq!(link.own_state(), LinkState::Up);
+        assert!(!link.has_responded_since(secs(0)));
+    }
+
+    #[test]
+    fn short_outages_add_up_unless_they_are_rare() {
+        let mut link = working();
+        link.host_responded(secs(0), secs(1), secs(1));
+        assert_eq!(link.silence_limit(secs(1)), secs(2));
+        assert_eq!(link.silence_limit(secs(11)), secs(3));
+
+        link.host_responded(secs(0), secs(2), secs(2));
+        assert_eq!(link.silence_limit(secs(2)), secs(1));
+    }
+
+    #[test]
+    fn full_link_gets_more_time() {
+        let mut link = working();
+        link.host_responded(secs(2), secs(0), secs(2));
+        assert_eq!(link.silence_limit(secs(2)), secs(7));
+    }
+
+    #[test]
+    fn follower_is_slow_only_while_slow_writes_keep_coming() {
+        let mut link = working();
+        link.delayed_write(secs(2), secs(1));
+        link.delayed_write(secs(2), secs(20));
+        assert!(!link.is_slow(secs(20)));
+
+        link.delayed_write(secs(2), secs(25));
+        assert!(link.is_slow(secs(25)));
+        assert!(!link.is_slow(secs(36)));
+    }
+}

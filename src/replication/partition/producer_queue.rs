@@ -1,0 +1,151 @@
+//! Keeps the order of appends that cannot be stored immediately.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use ketcd_base::types::ProducerId;
+use ketcd_protocol::records::batch::ProducedBatch;
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
+
+/// The appends that wait, by producer. Those of one producer are stored one after another, in the order in which they arrived.
+#[derive(Debug, Default)]
+pub(super) struct WaitingAppends {
+    queues: Mutex<HashMap<ProducerId, ProducerQueue>>,
+    /// The number of appends. While it is 0, nothing is locked.
+    count: AtomicUsize,
+}
+
+#[derive(Debug, Default)]
+struct ProducerQueue {
+    count: usize,
+    /// Resolves when the last append in the queue has finished.
+    last: Option<oneshot::Receiver<()>>,
+    /// How many appends have failed while they waited.
+    failed: usize,
+    cancelled: CancellationToken,
+}
+
+impl WaitingAppends {
+    /// Whether an append of this producer waits. A later one must then wait too.
+    pub fn has(&self, producer: ProducerId) -> bool {
+        self.count.load(Ordering::Acquire) > 0 && self.queues.lock().contains_key(&producer)
+    }
+
+    /// Adds an append to the end of this producer's queue.
+    pub fn join(self: &Arc<Self>, producer: ProducerId) -> AppendPermit {
+        let (done, next) = oneshot::channel();
+        let mut queues = self.queues.lock();
+        self.count.fetch_add(1, Ordering::AcqRel);
+
+        let queue = queues.entry(producer).or_default();
+        queue.count += 1;
+        let before = queue.last.replace(next);
+
+        let appends = Arc::clone(self);
+        let cancelled = queue.cancelled.clone();
+        AppendPermit { appends, producer, before, failed_before: queue.failed, cancelled, _done: done }
+    }
+
+    /// Fails all appends that wait. Later ones do not wait for them.
+    pub fn cancel(&self) {
+        let mut queues = self.queues.lock();
+        queues.drain().for_each(|(_, queue)| queue.cancelled.cancel());
+        self.count.store(0, Ordering::Release);
+    }
+}
+
+/// The place of an append in its producer's queue. Dropping it lets the next append proceed.
+#[derive(Debug)]
+pub(super) struct AppendPermit {
+    appends: Arc<WaitingAppends>,
+    producer: ProducerId,
+    before: Option<oneshot::Receiver<()>>,
+    /// The number of failed appends when this one joined.
+    failed_before: usize,
+    /// Once this is cancelled, the producer's queue belongs to later appends.
+    cancelled: CancellationToken,
+    /// Dropping it resolves the receiver of the next append.
+    _done: oneshot::Sender<()>,
+}
+
+impl AppendPermit {
+    /// Waits until all earlier appends have finished.
+    pub async fn acquire(&mut self) {
+        if let Some(before) = self.before.take() {
+            // The earlier append drops its sender, so this always returns an error.
+            let _ = self.cancelled.run_until_cancelled(before).await;
+        }
+    }
+
+    /// Resolves when the append is cancelled.
+    pub async fn cancelled(&self) {
+        self.cancelled.cancelled().await;
+    }
+
+    /// Notes that this append failed: those that wait behind it now must not be stored without it.
+    pub fn fail(&self) {
+        let mut queues = self.appends.queues.lock();
+        if !self.cancelled.is_cancelled()
+            && let Some(queue) = queues.get_mut(&self.producer)
+        {
+            queue.failed += 1;
+        }
+    }
+
+    /// Whether an append before this one has failed since this one joined.
+    pub fn follows_failure(&self) -> bool {
+        self.appends.queues.lock().get(&self.producer).is_some_and(|queue| queue.failed != self.failed_before)
+    }
+}
+
+impl Drop for AppendPermit {
+    fn drop(&mut self) {
+        let mut queues = self.appends.queues.lock();
+        if self.cancelled.is_cancelled() {
+            return;
+        }
+
+        if let Some(queue) = queues.get_mut(&self.producer) {
+            queue.count -= 1;
+            if queue.count == 0 {
+                queues.remove(&self.producer);
+            }
+        }
+        self.appends.count.fetch_sub(1, Ordering::AcqRel);
+    }
+}
+
+/// The producer whose order a batch has to keep; -1 if there is none. A transaction marker is not queued: the next batch may wait for it.
+pub(super) fn producer_of(batch: &ProducedBatch) -> ProducerId {
+    let header = batch.header.ok().filter(|header| !header.is_control());
+    ProducerId(header.map_or(-1, |header| header.producer_id))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn appends_that_joined_before_a_failure_follow_it_and_others_do_not() {
+        let appends = Arc::new(WaitingAppends::default());
+        let producer = ProducerId(1);
+        let other = ProducerId(2);
+        let first = appends.join(producer);
+        let mut second = appends.join(producer);
+        let other = appends.join(other);
+        assert!(!first.follows_failure());
+        first.fail();
+        let mut third = appends.join(producer);
+        drop(first);
+        second.acquire().await;
+        assert!(second.follows_failure() && !other.follows_failure());
+        drop(second);
+        third.acquire().await;
+        assert!(!third.follows_failure());
+        drop((third, other));
+        assert!(!appends.has(producer) && appends.queues.lock().is_empty());
+    }
+}

@@ -1,0 +1,44 @@
+//! Topics, users, ACLs and quotas as files: `ketcd apply`, `ketcd export`, and the folder that the controller applies.
+//!
+//! [`files`] reads what is [`Desired`], [`current`] what a cluster has, [`plan`] compares the two, and [`changes`] carries the plan out.
+//! [`owners`] knows what `--prune` may delete.
+//!
+//! Read first: [`plan`], then [`documents`].
+#![cfg(unix)]
+#![deny(unsafe_code)]
+#![cfg_attr(not(test), warn(unused_crate_dependencies))]
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::cast_possible_truncation))]
+
+pub mod changes;
+pub mod current;
+mod desired;
+pub mod documents;
+pub mod export;
+mod fields;
+pub mod files;
+mod header;
+pub mod owners;
+pub mod plan;
+mod prune;
+mod remarks;
+pub mod subject;
+#[cfg(test)]
+mod tests;
+mod yaml;
+
+use std::collections::BTreeMap;
+
+pub use desired::{Desired, DesiredTopic};
+
+/// Keys of a configuration and their values.
+pub type Configs = BTreeMap<String, String>;
+
+/// The first few of `items`, so that a note stays short enough to be read.
+fn some_of(items: &[impl ToString], separator: &str) -> String {
+    const NAMED: usize = 10;
+    let named: Vec<String> = items.iter().take(NAMED).map(ToString::to_string).collect();
+    match items.len().saturating_sub(NAMED) {
+        0 => named.join(separator),
+        more => format!("{} and {more} more", named.join(separator)),
+    }
+}

@@ -1,0 +1,153 @@
+//! Keeps the claims in the cluster, as configurations of the type [`Resource::Applied`]. Only ketcd has it: other brokers return
+//! INVALID_REQUEST.
+//!
+//! | resource | keys | values |
+//! |---|---|---|
+//! | [`Applied::Claims`] | owners | a [`Claim`] |
+//! | [`Applied::Everything`] | the name and the key of each entry of all others, as JSON | their values |
+//! | [`Applied::EarlierList`] | subjects that an earlier version has made | [`Claim::made`] |
+
+use std::collections::BTreeSet;
+
+use futures_util::future::BoxFuture;
+use ketcd_client::BrokerConn;
+use ketcd_client::admin::AdminError;
+use ketcd_client::admin::configs::{self, Resource};
+use ketcd_metadata::image::{ClusterImage, ConfigEntity};
+use ketcd_metadata::keys::Applied;
+
+use super::{Claim, Edits, Owners, identities, listings};
+use crate::current::Current;
+use crate::{Configs, Desired};
+
+/// The key that tells an empty response from that of a broker that does not compose the resource with all entries.
+const COMPLETE: &str = "complete";
+
+fn resource(name: &Applied) -> Resource {
+    Resource::Applied(name.to_string())
+}
+
+/// A broker's response for [`Applied::Everything`].
+pub fn all_entries(image: &ClusterImage) -> Vec<(String, String)> {
+    let mut all = Vec::new();
+    for (entity, entries) in &image.configs {
+        if let ConfigEntity::Applied(name) = entity
+            && *name != Applied::Progress
+        {
+            let name = name.to_string();
+            all.extend(
+                entries
+                    .iter()
+                    .map(|(key, value)| (serde_json::json!([name, key]).to_string(), value.clone())),
+            );
+        }
+    }
+
+    all.push((COMPLETE.to_owned(), String::new()));
+    all
+}
+
+/// Changes the entries of an object that was deleted: if it is created again, it is another object.
+pub fn forget_owner(entries: &mut Configs) {
+    let remaining = entries
+        .iter()
+        .filter_map(|(owner, text)| Some((owner.clone(), text_of(&claim_in(text).without_made()?))));
+    *entries = remaining.collect();
+}
+
+/// A claim that cannot be read protects its object from `--prune`.
+fn claim_in(text: &str) -> Claim {
+    serde_json::from_str(text).unwrap_or(Claim::listed(None))
+}
+
+fn text_of(claim: &Claim) -> String {
+    serde_json::to_string(claim).unwrap_or_default()
+}
+
+impl Owners {
+    /// From the name of the resource, the key and the value of each entry.
+    pub(crate) fn from_entries(entries: impl Iterator<Item = (String, String, String)>) -> Self {
+        let mut owners = Self::default();
+        for (name, key, value) in entries {
+            match Applied::parse(&name) {
+                Applied::Claims { subject } => {
+                    owners.claims.entry(subject).or_default().insert(key, claim_in(&value));
+                }
+                Applied::EarlierList { owner } => {
+                    let claims = owners.claims.entry(key.clone()).or_default();
+                    claims.entry(owner.clone()).or_insert(Claim::listed(Some(value)));
+                    owners.earlier_lists.entry(owner).or_default().push(key);
+                }
+                Applied::Progress | Applied::Everything => {}
+            }
+        }
+        owners
+    }
+}
+
+/// The claims of all owners.
+pub fn read<'a>(
+    peer: &'a mut BrokerConn,
+    owner: &'a str,
+    wanted: &'a Desired,
+    present: &'a Current,
+) -> BoxFuture<'a, Result<Owners, AdminError>> {
+    Box::pin(async move {
+        let all = configs::describe_one(peer, &resource(&Applied::Everything), None).await?;
+        if !all.iter().any(|entry| entry.key == COMPLETE) {
+            // A broker of an earlier version returns only the resources that are named.
+            let subjects: BTreeSet<String> =
+                listings(wanted, present).into_keys().chain(identities(present).into_keys()).collect();
+            let mut names: Vec<_> = subjects.into_iter().map(|subject| Applied::Claims { subject }).collect();
+            names.push(Applied::EarlierList { owner: owner.to_owned() });
+            return read_named(peer, &names).await;
+        }
+        Ok(Owners::from_entries(all.into_iter().filter_map(|entry| {
+            let (name, key) = serde_json::from_str(&entry.key).ok()?;
+            Some((name, key, entry.value?))
+        })))
+    })
+}
+
+/// The claims on one object.
+pub async fn read_one(peer: &mut BrokerConn, subject: &str) -> Result<Owners, AdminError> {
+    read_named(peer, &[Applied::claims_on(subject)]).await
+}
+
+async fn read_named(peer: &mut BrokerConn, names: &[Applied]) -> Result<Owners, AdminError> {
+    let resources: Vec<_> = names.iter().map(resource).collect();
+    let entries = configs::describe(peer, &resources, None).await?.into_iter().flat_map(|(name, entries)| {
+        entries.into_iter().filter_map(move |entry| Some((name.clone(), entry.key, entry.value?)))
+    });
+    Ok(Owners::from_entries(entries))
+}
+
+/// Moves the lists of earlier versions to the objects.
+pub fn take_over_earlier_lists<'a>(
+    peer: &'a mut BrokerConn,
+    owners: &'a Owners,
+) -> BoxFuture<'a, Result<(), AdminError>> {
+    Box::pin(async move {
+        for (owner, subjects) in &owners.earlier_lists {
+            let claims = subjects.iter().map(|subject| {
+                (subject.clone(), [(owner.clone(), owners.claim(subject, owner).cloned())].into())
+            });
+            // ORDER: a list goes when its claims are stored, and before one of them changes. So a run that ends here loses and revives nothing.
+            write(peer, &claims.collect()).await?;
+            let removals = subjects.iter().map(|subject| (subject.as_str(), None));
+            configs::alter(peer, &resource(&Applied::EarlierList { owner: owner.clone() }), removals).await?;
+        }
+        Ok(())
+    })
+}
+
+/// Stores the edits of each object together.
+pub fn write<'a>(peer: &'a mut BrokerConn, edits: &'a Edits) -> BoxFuture<'a, Result<(), AdminError>> {
+    Box::pin(async move {
+        let changes = edits.iter().map(|(subject, claims)| {
+            let values = claims.iter().map(|(owner, claim)| (owner.clone(), claim.as_ref().map(text_of)));
+            (resource(&Applied::claims_on(subject)), values.collect())
+        });
+        configs::alter_many(peer, &changes.collect::<Vec<_>>()).await
+    })
+}

@@ -1,0 +1,274 @@
+//! Shows Avro, Protobuf and JSON records as JSON and makes them of JSON, with the schemas of a registry that has Confluent's API.
+//!
+//! This runs in the broker's process, and any client may have written the records and the schemas. So sizes, depths and times have limits,
+//! and whatever exceeds one is an error of that record alone.
+//!
+//! - [`wire`] finds the id of a schema in a record
+//! - [`registry`] fetches a schema with its references, and [`cache`] keeps the result
+//! - [`avro`] and [`protobuf`] parse schemas and decode records, on the threads of [`workers`]
+//! - [`json`] writes the result
+//! - [`encoder`] goes the other way: [`input`] reads JSON, and [`json_schema`] checks it
+#![cfg(unix)]
+#![deny(unsafe_code)]
+#![cfg_attr(not(test), warn(unused_crate_dependencies))]
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::cast_possible_truncation))]
+
+mod avro;
+mod cache;
+mod encoder;
+mod input;
+mod json;
+mod json_schema;
+mod protobuf;
+mod registry;
+#[cfg(test)]
+mod tests;
+mod wire;
+mod workers;
+
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use avro::AvroSchema;
+use cache::Cache;
+pub use encoder::Encoder;
+use json::JsonWriter;
+use json_schema::JsonSchema;
+use ketcd_security::Secret;
+use protobuf::ProtobufSchema;
+use registry::{Format, Purpose, Registry, Response, Sources};
+use serde::Serialize;
+use serde_json::value::RawValue;
+use tokio::sync::OnceCell;
+use tokio::time::timeout;
+pub use wire::{Framed, Role, SchemaId};
+
+/// The time to fetch the references of a schema and to parse it. The web UI waits 20 s for a response.
+const SCHEMA_TIMEOUT: Duration = Duration::from_secs(14);
+/// The largest key or value that is decoded.
+const RECORD_BYTES_MAX: usize = 4 << 20;
+/// The longest name in a schema. The parsers copy the name of a scope for everything in it.
+const NAME_BYTES_MAX: usize = 512;
+/// The most characters of a reason. Errors of the parsers may quote their whole input.
+const REASON_CHARS_MAX: usize = 300;
+
+/// Where the registry is.
+#[derive(Clone, Default)]
+pub struct RegistrySettings {
+    /// An `http:` or `https:` URL. It may have a path, and `USER:PASSWORD@` before the host.
+    pub url: String,
+    /// `USER:PASSWORD` for basic authentication. It replaces a login in the URL.
+    pub login: Option<Secret>,
+    /// Trusted certificates. Without them, those of the system are trusted.
+    pub ca_file: Option<PathBuf>,
+}
+
+impl fmt::Debug for RegistrySettings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RegistrySettings")
+            .field("url", &registry::split_login(&self.url).0)
+            .finish_non_exhaustive()
+    }
+}
+
+/// A key or value that names a schema.
+#[derive(Debug, Clone, Serialize)]
+pub struct Decoded {
+    #[serde(flatten)]
+    pub id: SchemaId,
+    #[serde(flatten)]
+    pub content: Content,
+}
+
+/// The result of decoding.
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Content {
+    /// One line of compact JSON.
+    Json(Box<RawValue>),
+    /// Why the bytes cannot be decoded.
+    Error(SchemaError),
+}
+
+/// Why a schema or a record cannot be used. In JSON it is the reason alone.
+#[derive(Debug, Clone, Serialize)]
+#[serde(transparent)]
+pub struct SchemaError {
+    pub reason: String,
+    #[serde(skip)]
+    pub cause: Cause,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Cause {
+    /// The record or its schema is malformed, or beyond a limit.
+    Data,
+    /// The registry does not have the schema.
+    NotFound,
+    /// The login, the certificate or the URL of the registry is wrong.
+    Refused,
+    /// The registry does not respond in time.
+    Outage,
+}
+
+impl Cause {
+    /// Whether the record may be right, and can be decoded once the registry works.
+    pub const fn is_of_registry(self) -> bool {
+        matches!(self, Self::Refused | Self::Outage)
+    }
+
+    const fn error(self, reason: String) -> SchemaError {
+        SchemaError { reason, cause: self }
+    }
+}
+
+/// Decodes records with the schemas of one registry. Concurrent requests share it.
+pub struct Decoder {
+    registry: Registry,
+    cache: Cache,
+    timeout: Duration,
+}
+
+impl Decoder {
+    /// Checks the URL and the file of certificates. The registry is not contacted.
+    pub fn new(settings: &RegistrySettings) -> Result<Self, String> {
+        Ok(Self { registry: Registry::new(settings)?, cache: Cache::default(), timeout: SCHEMA_TIMEOUT })
+    }
+
+    /// `None` for a key that turns out to be an integer.
+    pub async fn decode(&self, framed: Framed<'_>) -> Option<Decoded> {
+        let json = self.json_of(framed).await;
+        let is_integer = match &json {
+            _ if !framed.may_be_integer => false,
+            Ok(_) => self.is_only_for_values(framed.id).await,
+            Err(error) => !error.cause.is_of_registry(),
+        };
+        if is_integer {
+            return None;
+        }
+
+        Some(Decoded { id: framed.id, content: json.map_or_else(Content::Error, Content::Json) })
+    }
+
+    /// The encoder for the latest schema of a subject, which is not cached. `None` if the registry has no such subject.
+    pub async fn encoder(
+        &self,
+        subject: &str,
+        message: Option<&str>,
+    ) -> Result<Option<Encoder>, SchemaError> {
+        let what = format!("the schema of subject {subject:?}");
+        let latest = match self.registry.latest(subject).await {
+            Ok(latest) => latest,
+            Err(error) if error.cause == Cause::NotFound => return Ok(None),
+            Err(error) => return Err(self.fetch_failed(&what, error)),
+        };
+
+        let schema_id = latest.id.ok_or_else(|| Cause::Refused.error(format!("{what} has no id")))?;
+        let schema = Arc::new(self.parse(&what, latest, Purpose::Encoding).await?);
+        if message.is_some() && !matches!(*schema, Schema::Protobuf(_)) {
+            return Err(Cause::Data.error(format!("{what} is not Protobuf, so it has no messages")));
+        }
+        Ok(Some(Encoder {
+            subject: subject.to_owned(),
+            schema_id,
+            schema,
+            message: message.map(str::to_owned),
+        }))
+    }
+
+    async fn json_of(&self, framed: Framed<'_>) -> Result<Box<RawValue>, SchemaError> {
+        let id = framed.id;
+        if framed.indexes.len() + framed.payload.len() > RECORD_BYTES_MAX {
+            return Err(Cause::Data.error(format!("more than {RECORD_BYTES_MAX} bytes are not decoded")));
+        }
+
+        let loaded = self.cache.get_or_load(id, self.load(id)).await?;
+        let payload = [framed.indexes, framed.payload].concat();
+        let json = workers::DECODERS.run(move || loaded.schema.decode(&payload)).await;
+        json.map_err(|reason| Cause::Data.error(format!("cannot decode with schema {id}: {reason}")))
+    }
+
+    /// The last three bytes of an integer can fit the schema of some topic's values by chance.
+    async fn is_only_for_values(&self, id: SchemaId) -> bool {
+        let Ok(loaded) = self.cache.get_or_load(id, self.load(id)).await else { return false };
+        let ask = || async {
+            let subjects = self.registry.subjects_of(id).await;
+            !subjects.is_empty() && subjects.iter().all(|subject| subject.ends_with("-value"))
+        };
+        *loaded.is_only_for_values.get_or_init(ask).await
+    }
+
+    async fn load(&self, id: SchemaId) -> Result<Arc<Loaded>, SchemaError> {
+        self.cache.outage().map_or(Ok(()), Err)?;
+
+        let what = format!("schema {id}");
+        let root = self.registry.by_id(id).await.map_err(|error| self.fetch_failed(&what, error))?;
+        let schema = self.parse(&what, root, Purpose::Decoding).await?;
+        Ok(Arc::new(Loaded { schema, is_only_for_values: OnceCell::new() }))
+    }
+
+    /// Parses a schema with its references. If that takes too long, other schemas are still fetched.
+    async fn parse(&self, what: &str, root: Response, purpose: Purpose) -> Result<Schema, SchemaError> {
+        let parsed = async {
+            let sources =
+                self.registry.sources(root, purpose).await.map_err(|error| self.fetch_failed(what, error))?;
+            if purpose == Purpose::Decoding {
+                self.cache.count(sources.bytes());
+            }
+
+            let parsed = workers::PARSERS.run(move || Schema::parse(&sources)).await;
+            parsed.map_err(|reason| Cause::Data.error(format!("cannot parse {what}: {reason}")))
+        };
+        let late =
+            |_| Cause::Outage.error(format!("cannot load {what}: it takes more than {:?}", self.timeout));
+        timeout(self.timeout, parsed).await.map_err(late)?
+    }
+
+    fn fetch_failed(&self, what: &str, error: SchemaError) -> SchemaError {
+        if error.cause == Cause::Outage {
+            self.cache.note_outage(error.clone());
+            return error;
+        }
+        error.cause.error(format!("cannot fetch {what}: {}", error.reason))
+    }
+}
+
+/// A schema in the cache.
+struct Loaded {
+    schema: Schema,
+    /// This is empty until a key that may be an integer names the schema.
+    is_only_for_values: OnceCell<bool>,
+}
+
+enum Schema {
+    Avro(Box<AvroSchema>),
+    Protobuf(ProtobufSchema),
+    /// The record is JSON already. It is shown even if its schema does not allow it.
+    Json(JsonSchema),
+}
+
+impl Schema {
+    fn parse(sources: &Sources) -> anyhow::Result<Self> {
+        Ok(match sources.format {
+            Format::Avro => Self::Avro(Box::new(AvroSchema::parse(sources)?)),
+            Format::Protobuf => Self::Protobuf(ProtobufSchema::parse(sources)?),
+            Format::Json => Self::Json(JsonSchema::parse(sources)?),
+        })
+    }
+
+    fn decode(&self, payload: &[u8]) -> anyhow::Result<Box<RawValue>> {
+        let mut json = JsonWriter::default();
+        match self {
+            Self::Avro(schema) => schema.decode(payload, &mut json)?,
+            Self::Protobuf(schema) => schema.decode(payload, &mut json)?,
+            Self::Json(_) => json.compact(payload)?,
+        }
+        json.finish()
+    }
+}
+
+fn short(reason: &str) -> String {
+    reason.chars().take(REASON_CHARS_MAX).collect()
+}

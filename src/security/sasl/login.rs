@@ -1,0 +1,208 @@
+//! The authentication state of a connection.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use arc_swap::ArcSwapOption;
+use parking_lot::Mutex;
+
+use super::ServerExchange;
+use crate::Principal;
+use crate::grants::Grants;
+use crate::oauth::TokenVerifier;
+
+/// The authentication state of the client of one connection.
+#[derive(Debug, Default)]
+pub struct Login {
+    /// `None` until the client is authenticated.
+    client: ArcSwapOption<Client>,
+    exchange: Mutex<Exchange>,
+    /// Set after SaslHandshake v0: the next tokens have no header. It is outside of `exchange`, because it is read for every frame.
+    bare_tokens: AtomicBool,
+    /// What the client was allowed.
+    grants: Arc<Grants>,
+    /// Checks the tokens of OAUTHBEARER.
+    tokens: Option<Arc<TokenVerifier>>,
+    /// See [`Login::of_this_broker`].
+    is_this_broker: bool,
+}
+
+/// An authenticated client.
+#[derive(Debug)]
+pub struct Client {
+    pub principal: Arc<Principal>,
+    /// It authenticated with a delegation token.
+    pub by_token: bool,
+    /// When it must authenticate again, by the broker's clock; `None`: never.
+    pub expires: Option<Duration>,
+}
+
+impl From<Principal> for Client {
+    fn from(principal: Principal) -> Self {
+        Self { principal: Arc::new(principal), by_token: false, expires: None }
+    }
+}
+
+/// The state of a SASL exchange.
+#[derive(Debug, Default)]
+enum Exchange {
+    /// The client has not chosen a mechanism.
+    #[default]
+    None,
+    Open(ServerExchange),
+    /// The connection accepts no more requests.
+    Failed,
+}
+
+impl Login {
+    /// The state of a client that is known without SASL: by its certificate, or anonymous.
+    pub fn of(principal: Principal) -> Self {
+        Self { client: ArcSwapOption::from_pointee(Client::from(principal)), ..Self::default() }
+    }
+
+    /// The state for requests that a broker sends to itself, without a socket. ACLs do not apply to them.
+    pub fn of_this_broker() -> Self {
+        Self { is_this_broker: true, ..Self::of(Principal::anonymous()) }
+    }
+
+    pub const fn is_this_broker(&self) -> bool {
+        self.is_this_broker
+    }
+
+    /// The state of a client that may send a token.
+    pub fn with_tokens(tokens: Option<Arc<TokenVerifier>>) -> Self {
+        Self { tokens, ..Self::default() }
+    }
+
+    /// Checks the tokens of OAUTHBEARER, if the listener has this mechanism.
+    pub const fn tokens(&self) -> Option<&Arc<TokenVerifier>> {
+        self.tokens.as_ref()
+    }
+
+    /// The client, once it is authenticated.
+    pub fn principal(&self) -> Option<Arc<Principal>> {
+        self.client.load().as_ref().map(|client| Arc::clone(&client.principal))
+    }
+
+    /// What the client was allowed.
+    pub const fn grants(&self) -> &Arc<Grants> {
+        &self.grants
+    }
+
+    /// Whether the client is authenticated.
+    pub fn is_authenticated(&self) -> bool {
+        self.client.load().is_some()
+    }
+
+    /// Whether the client may send requests other than those of an authentication.
+    pub fn admits_requests(&self, now: impl FnOnce() -> Duration) -> bool {
+        self.client.load().as_ref().is_some_and(|client| client.expires.is_none_or(|end| now() < end))
+    }
+
+    /// Whether the client authenticated with a delegation token.
+    pub fn is_by_token(&self) -> bool {
+        self.client.load().as_ref().is_some_and(|client| client.by_token)
+    }
+
+    /// Whether the next frame is a token without a header, after a SaslHandshake v0.
+    pub fn has_bare_tokens(&self) -> bool {
+        self.bare_tokens.load(Ordering::Relaxed)
+    }
+
+    /// See [`Login::has_bare_tokens`].
+    pub fn set_bare_tokens(&self, are_bare: bool) {
+        self.bare_tokens.store(are_bare, Ordering::Relaxed);
+    }
+
+    /// The client has chosen a mechanism, or `exchange` continues.
+    pub fn begin(&self, exchange: ServerExchange) -> Result<(), IllegalSaslState> {
+        let mut state = self.exchange.lock();
+        if !matches!(*state, Exchange::None) {
+            return Err(IllegalSaslState);
+        }
+        *state = Exchange::Open(exchange);
+        Ok(())
+    }
+
+    /// Takes the exchange to handle the client's next message.
+    pub fn take_exchange(&self) -> Result<ServerExchange, IllegalSaslState> {
+        let mut state = self.exchange.lock();
+        match std::mem::take(&mut *state) {
+            Exchange::Open(exchange) => Ok(exchange),
+            other => {
+                *state = other;
+                Err(IllegalSaslState)
+            }
+        }
+    }
+
+    /// The client is authenticated. A later authentication must give the same principal (KIP-368).
+    pub fn succeed(&self, client: Client) -> Result<(), IllegalSaslState> {
+        if self.principal().is_some_and(|before| before != client.principal) {
+            self.fail();
+            return Err(IllegalSaslState);
+        }
+        self.client.store(Some(Arc::new(client)));
+        self.set_bare_tokens(false);
+        Ok(())
+    }
+
+    /// Whether an authentication failed.
+    pub fn has_failed(&self) -> bool {
+        matches!(*self.exchange.lock(), Exchange::Failed)
+    }
+
+    /// The authentication failed.
+    pub fn fail(&self) {
+        self.client.store(None);
+        *self.exchange.lock() = Exchange::Failed;
+    }
+}
+
+/// The request is not possible in this state of the authentication.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("the request is not possible in this state of the authentication")]
+pub struct IllegalSaslState;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sasl::Mechanism;
+
+    const BEGUN: ServerExchange = ServerExchange::Begun(Mechanism::Plain);
+
+    #[test]
+    fn requests_are_admitted_between_authentication_and_its_end() {
+        let login = Login::default();
+        let admits = |seconds| login.admits_requests(|| Duration::from_secs(seconds));
+        assert!(!admits(0));
+        assert_eq!(login.take_exchange(), Err(IllegalSaslState), "the handshake comes first");
+        login.begin(BEGUN).unwrap();
+        assert_eq!(login.take_exchange(), Ok(BEGUN));
+        let admits = |seconds| login.admits_requests(|| Duration::from_secs(seconds));
+        let expires = Some(Duration::from_secs(5));
+        login.succeed(Client { expires, ..Principal::user("a").into() }).unwrap();
+        assert!(admits(4) && !admits(5));
+        login.succeed(Principal::user("a").into()).unwrap();
+        assert!(admits(1_000));
+    }
+
+    #[test]
+    fn only_the_last_authentication_counts_as_one_by_token() {
+        let login = Login::default();
+        login.succeed(Client { by_token: true, ..Principal::user("a").into() }).unwrap();
+        assert!(login.is_by_token());
+        login.succeed(Principal::user("a").into()).unwrap();
+        assert!(!login.is_by_token());
+    }
+
+    #[test]
+    fn client_cannot_become_another_user_or_try_again_after_a_failure() {
+        let login = Login::default();
+        login.succeed(Principal::user("a").into()).unwrap();
+        assert_eq!(login.succeed(Principal::user("b").into()), Err(IllegalSaslState));
+        assert!(!login.is_authenticated());
+        assert_eq!(login.begin(BEGUN), Err(IllegalSaslState));
+    }
+}

@@ -1,0 +1,507 @@
+//! One connection: one task reads frames, calls the service and writes the responses.
+//!
+//! One poll of the task starts the received requests, polls their responses, writes those that are ready and receives more data. It
+//! repeats this until the socket has no data, a limit is reached or the poll's budget is used up. The connection is not
+//! read while it has too many requests in flight or while its next request waits for memory ([`super::budget`]), which
+//! causes TCP back-pressure.
+
+mod deadlines;
+mod placement;
+
+use std::panic::AssertUnwindSafe;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use ketcd_base::telemetry::labels::CloseLabel;
+use ketcd_base::telemetry::metrics::{self, Flow};
+use ketcd_base::types::memory::HeldMemory;
+use ketcd_handlers::{Concurrency, Connection, Reply};
+use ketcd_security::stream::{self, Stream};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio_util::sync::WaitForCancellationFutureOwned;
+
+use self::deadlines::Timer;
+pub(super) use self::placement::Placement;
+use super::budget::{FrameMemory, FromAddress, OWN_BYTES};
+use super::close_reason::CloseEvent;
+use super::frames::FrameReader;
+use super::identify::IDENTIFIED_WITHIN;
+use super::lifecycle::ServerState;
+use super::pending::{Panicked, RequestFrame};
+use super::pipeline::{Pipeline, WRITE_BYTES_MAX, Written};
+use super::usage::UsageGuard;
+use super::wrong_protocol::{REQUEST_BYTES_MIN, frame_length};
+
+/// Maximum number of requests started in one poll.
+const POLL_REQUESTS_MAX: usize = 256;
+
+/// Maximum size of a request before the client is authenticated (rule X2).
+const LOGIN_BYTES_MAX: usize = 128 << 10;
+
+/// Maximum number of bytes received in one poll.
+const POLL_BYTES_MAX: usize = 2 << 20;
+
+/// Time limit for the remaining responses after the client has closed its sending side.
+const HALF_CLOSED_GRACE: Duration = Duration::from_secs(5);
+
+/// Time that the client has to close the connection after our last byte. Closing earlier, with unread data in the
+/// socket, would reset the connection and lose responses in flight.
+const LINGER: Duration = Duration::from_millis(300);
+
+/// A connection starts in [`Phase::Open`]; phases only advance.
+#[derive(Debug)]
+enum Phase {
+    /// Requests are accepted.
+    Open,
+    /// No more requests are accepted. Pending responses are sent until the deadline.
+    Draining { ending: CloseEvent, deadline: Duration },
+    /// Our side is closed. The client must close its side before the deadline.
+    Lingering { ending: CloseEvent, deadline: Duration },
+}
+
+/// What remains of the budget of one poll.
+struct PollBudget {
+    requests: usize,
+    received_bytes: usize,
+    sent_bytes: usize,
+}
+
+impl PollBudget {
+    const FULL: Self =
+        Self { requests: POLL_REQUESTS_MAX, received_bytes: POLL_BYTES_MAX, sent_bytes: WRITE_BYTES_MAX };
+
+    const fn used_bytes(&self) -> usize {
+        (Self::FULL.received_bytes - self.received_bytes) + (Self::FULL.sent_bytes - self.sent_bytes)
+    }
+}
+
+/// Why [`ConnectionTask::start_requests`] stopped.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stopped {
+    /// The rest of the next frame has not arrived.
+    NeedsBytes,
+    /// The connection has too many requests in flight.
+    Full,
+    /// The next request waits for memory, which wakes the task.
+    NoMemory,
+    /// The next request must wait until earlier ones are answered.
+    Waits,
+    /// The client has used up a quota.
+    Muted,
+    /// The budget of this poll is used up.
+    Yielded,
+}
+
+/// The next request, until it starts.
+enum NextRequest {
+    /// Its length has not arrived.
+    Unknown,
+    Arriving(Incoming),
+    /// It waits until [`Pipeline::admits`] accepts it.
+    Arrived(Arrived),
+}
+
+/// The frame being received.
+#[derive(Debug)]
+struct Incoming {
+    length: usize,
+    /// When it started, or when reading resumed after a pause of this broker.
+    since: Duration,
+    /// This broker has paused reading, so the client cannot be late.
+    is_paused: bool,
+    /// `None` until it exceeds the connection's own bytes.
+    memory: Option<FrameMemory>,
+}
+
+struct Arrived {
+    concurrency: Concurrency,
+    frame: Bytes,
+    memory: Option<HeldMemory>,
+}
+
+/// The state of one connection's task.
+pub(super) struct ConnectionTask {
+    shared: Arc<ServerState>,
+    stream: Stream,
+    /// TLS may hold written data that the socket has not accepted.
+    needs_flush: bool,
+    connection: Arc<Connection>,
+    /// The time by which the client must have authenticated.
+    login_deadline: Duration,
+    phase: Phase,
+    reader: FrameReader,
+    pipeline: Pipeline,
+    address: FromAddress,
+    /// Size of the frames in `pipeline` whose response is not ready.
+    frames_bytes: usize,
+    next: NextRequest,
+    /// The connection is not read before this time.
+    muted_until: Duration,
+    /// Since when the client has read nothing of a pending response.
+    unread_since: Option<Duration>,
+    /// Memory of the responses that the client has not read; 0 while it reads. If all clients together have too much, slow ones get shorter
+    /// deadlines and no more of their requests are accepted.
+    unread: UsageGuard,
+    is_first_frame: bool,
+    sent_anything: bool,
+    now: Duration,
+    last_traffic: Duration,
+    alarm: Timer,
+    placement: Placement,
+    stop: Pin<Box<WaitForCancellationFutureOwned>>,
+}
+
+impl ConnectionTask {
+    pub(super) fn new(
+        shared: Arc<ServerState>,
+        stream: Stream,
+        connection: Arc<Connection>,
+        address: FromAddress,
+        placement: Placement,
+    ) -> Self {
+        let now = shared.options.clock.elapsed();
+        Self {
+            unread: UsageGuard::new(shared.unread.clone()),
+            stop: Box::pin(placement.own().stop.clone().cancelled_owned()),
+            placement,
+            shared,
+            stream,
+            needs_flush: false,
+            connection,
+            login_deadline: now + IDENTIFIED_WITHIN,
+            phase: Phase::Open,
+            reader: FrameReader::new(),
+            pipeline: Pipeline::default(),
+            address,
+            frames_bytes: 0,
+            next: NextRequest::Unknown,
+            muted_until: Duration::ZERO,
+            unread_since: None,
+            is_first_frame: true,
+            sent_anything: false,
+            now,
+            last_traffic: now,
+            alarm: Timer::default(),
+        }
+    }
+
+    fn poll_once(&mut self, cx: &mut Context<'_>) -> Poll<CloseEvent> {
+        self.now = self.shared.options.clock.elapsed();
+        if self.shared.is_stopping() {
+            self.drain(CloseEvent::quiet(CloseLabel::Shutdown), self.shared.grace());
+        }
+
+        if let NextRequest::Arriving(incoming @ Incoming { is_paused: true, .. }) = &mut self.next {
+            incoming.since = self.now;
+        }
+        if self.alarm.has_fired(self.now)
+            && let Some(ending) = self.overdue()
+        {
+            return Poll::Ready(ending);
+        }
+
+        let begun = self.now;
+        let mut budget = PollBudget::FULL;
+        let result = self.poll_work(cx, &mut budget);
+        if result.is_pending() {
+            self.placement.note_poll(&budget, begun, self.shared.options.clock.elapsed());
+            self.reader.release_unused_memory();
+            self.unread.set(self.unread_since.map_or(0, |_| self.pipeline.memory_bytes()));
+            self.alarm.set(cx, self.now, self.next_deadline());
+        }
+        result
+    }
+
+    fn poll_work(&mut self, cx: &mut Context<'_>, budget: &mut PollBudget) -> Poll<CloseEvent> {
+        loop {
+            let stopped = self.start_requests(cx, budget);
+            if let NextRequest::Arriving(incoming) = &mut self.next {
+                incoming.is_paused = !matches!(stopped, Stopped::NeedsBytes | Stopped::Yielded);
+            }
+
+            match self.pipeline.poll_responses(cx) {
+                Ok(frames_bytes) => self.release_frames(frames_bytes),
+                Err(panicked) => return Poll::Ready(CloseEvent::panicked(&panicked)),
+            }
+            if let Some(reason) = self.pipeline.take_closing() {
+                self.drain(CloseEvent::asked_by_handler(&reason), HALF_CLOSED_GRACE);
+            }
+
+            let written = match self.write(cx, budget) {
+                Ok(written) => written,
+                Err(_) => return Poll::Ready(CloseEvent::quiet(CloseLabel::Network)),
+            };
+            if written == Written::Yielded || stopped == Stopped::Yielded || budget.received_bytes == 0 {
+                cx.waker().wake_by_ref();
+                return Poll::Pending;
+            }
+
+            match &self.phase {
+                Phase::Open => {}
+                Phase::Draining { .. } if !self.pipeline.is_empty() || self.needs_flush => {
+                    return Poll::Pending;
+                }
+                Phase::Draining { .. } | Phase::Lingering { .. } => return self.poll_end(cx),
+            }
+
+            match stopped {
+                Stopped::Full if !self.is_full() => continue,
+                Stopped::Waits if self.may_start() => continue,
+                Stopped::Full | Stopped::Waits | Stopped::NoMemory | Stopped::Muted | Stopped::Yielded => {
+                    return Poll::Pending;
+                }
+                // A response that became ready in this poll.
+                Stopped::NeedsBytes if self.is_muted() => return Poll::Pending,
+                Stopped::NeedsBytes => {}
+            }
+
+            match self.poll_receive(cx) {
+                Poll::Pending => return Poll::Pending,
+                Poll::Ready(Ok(0)) => self.drain(CloseEvent::quiet(CloseLabel::Client), HALF_CLOSED_GRACE),
+                Poll::Ready(Ok(bytes)) => {
+                    budget.received_bytes = budget.received_bytes.saturating_sub(bytes);
+                    metrics::count(Flow::ReceivedBytes, bytes as u64);
+                    self.now = self.shared.options.clock.elapsed();
+                    self.last_traffic = self.now;
+                }
+                Poll::Ready(Err(_)) => return Poll::Ready(CloseEvent::quiet(CloseLabel::Network)),
+            }
+        }
+    }
+
+    /// Whether the connection has too many requests in flight.
+    fn is_full(&self) -> bool {
+        let options = &self.shared.options;
+        self.pipeline.requests() >= options.requests_in_flight_max
+            || self.frames_bytes + self.pipeline.response_bytes() >= options.bytes_in_flight_max
+            || (self.unread_since.is_some() && self.unread.sum() > options.unread_bytes_max)
+    }
+
+    /// Whether the client has used up a quota.
+    fn is_muted(&mut self) -> bool {
+        let pause = self.pipeline.take_pause();
+        if !pause.is_zero() {
+            self.muted_until = self.muted_until.max(self.now.saturating_add(pause));
+        }
+        self.muted_until > self.now
+    }
+
+    /// Whether earlier requests allow the next one to start.
+    fn may_start(&self) -> bool {
+        match &self.next {
+            NextRequest::Arrived(request) => self.pipeline.admits(request.concurrency),
+            NextRequest::Unknown | NextRequest::Arriving(_) => true,
+        }
+    }
+
+    /// Starts the received requests in order.
+    fn start_requests(&mut self, cx: &mut Context<'_>, budget: &mut PollBudget) -> Stopped {
+        while matches!(self.phase, Phase::Open) {
+            if self.is_full() {
+                return Stopped::Full;
+            }
+            if budget.requests == 0 {
+                return Stopped::Yielded;
+            }
+            if !self.may_start() {
+                return Stopped::Waits;
+            }
+            if self.is_muted() {
+                return Stopped::Muted;
+            }
+
+            if matches!(self.next, NextRequest::Arrived(_))
+                && let NextRequest::Arrived(request) = std::mem::replace(&mut self.next, NextRequest::Unknown)
+            {
+                budget.requests -= 1;
+                self.start(request);
+                continue;
+            }
+
+            let Some(length) = self.next_length() else { return Stopped::NeedsBytes };
+            if self.reader.arrived(length) == length && self.poll_memory(cx, length).is_pending() {
+                return Stopped::NoMemory;
+            }
+
+            let Some(frame) = self.reader.take(length) else { return Stopped::NeedsBytes };
+            let concurrency = self.shared.service.concurrency(&frame);
+            let memory =
+                self.incoming().and_then(|incoming| incoming.memory.take()).map(FrameMemory::complete);
+            self.next = NextRequest::Arrived(Arrived { concurrency, frame, memory });
+            self.is_first_frame = false;
+        }
+        Stopped::NeedsBytes
+    }
+
+    /// The frame being received.
+    const fn incoming(&mut self) -> Option<&mut Incoming> {
+        match &mut self.next {
+            NextRequest::Arriving(incoming) => Some(incoming),
+            NextRequest::Unknown | NextRequest::Arrived(_) => None,
+        }
+    }
+
+    /// The length of the frame being received; `None` if the length has not arrived or is invalid.
+    fn next_length(&mut self) -> Option<usize> {
+        if let Some(incoming) = self.incoming() {
+            return Some(incoming.length);
+        }
+
+        let prefix = self.reader.prefix()?;
+        let mut length_max = self.shared.options.request_bytes_max;
+        if !self.connection.login.is_authenticated() {
+            length_max = length_max.min(LOGIN_BYTES_MAX);
+        }
+        // A token without a header may be a short password.
+        let length_min = if self.connection.login.has_bare_tokens() { 1 } else { REQUEST_BYTES_MIN };
+        let lengths = length_min..=length_max;
+        let budget = self.shared.budget.frame_bytes_max();
+
+        match frame_length(prefix, self.is_first_frame, lengths, budget) {
+            Ok(length) => {
+                let incoming = Incoming { length, since: self.now, is_paused: false, memory: None };
+                self.next = NextRequest::Arriving(incoming);
+                Some(length)
+            }
+            Err(refusal) => {
+                let ending = CloseEvent::logged(CloseLabel::NotKafka, refusal.to_string(), refusal.hint());
+                self.drain(ending, HALF_CLOSED_GRACE);
+                None
+            }
+        }
+    }
+
+    /// Ready when memory is reserved for the received frame.
+    fn poll_memory(&mut self, cx: &mut Context<'_>, length: usize) -> Poll<()> {
+        let NextRequest::Arriving(incoming) = &mut self.next else { return Poll::Ready(()) };
+        if incoming.memory.is_none() && self.frames_bytes + length <= OWN_BYTES {
+            return Poll::Ready(());
+        }
+
+        let new = || FrameMemory::new(&self.shared.budget, self.reader.api_key(), length);
+        incoming.memory.get_or_insert_with(new).poll_whole(cx, length)
+    }
+
+    fn start(&mut self, Arrived { concurrency, frame, memory }: Arrived) {
+        let api_key = frame.first_chunk().map_or(-1, |key| i16::from_be_bytes(*key));
+        let bytes = frame.len();
+        self.frames_bytes += bytes;
+        self.placement.carries_records |= concurrency != Concurrency::Exclusive;
+
+        let service = &self.shared.service;
+        let connection = &self.connection;
+        match std::panic::catch_unwind(AssertUnwindSafe(|| service.call(connection, frame))) {
+            Ok(Reply::Ready(Ok(response))) => {
+                self.release_frames(bytes);
+                self.pipeline.push_ready(api_key, self.now, response);
+            }
+            Ok(Reply::Pending(response)) => {
+                let frame = RequestFrame { bytes, _memory: memory };
+                self.pipeline.push_pending(api_key, concurrency, self.now, frame, response);
+            }
+            Ok(Reply::Ready(Err(reason))) => {
+                self.release_frames(bytes);
+                self.drain(CloseEvent::asked_by_handler(&reason), HALF_CLOSED_GRACE);
+            }
+            Err(payload) => {
+                self.release_frames(bytes);
+                let panicked = Panicked::new(api_key, payload.as_ref());
+                self.drain(CloseEvent::panicked(&panicked), HALF_CLOSED_GRACE);
+            }
+        }
+    }
+
+    /// Releases the memory of frames whose responses are ready.
+    fn release_frames(&mut self, bytes: usize) {
+        self.frames_bytes = self.frames_bytes.saturating_sub(bytes);
+    }
+
+    fn write(&mut self, cx: &mut Context<'_>, budget: &mut PollBudget) -> std::io::Result<Written> {
+        if self.pipeline.is_empty() && !self.needs_flush {
+            return Ok(Written::All);
+        }
+
+        let before = budget.sent_bytes;
+        let now = self.shared.options.clock.elapsed();
+        let mut written = self.pipeline.poll_write(cx, &mut self.stream, now, &mut budget.sent_bytes)?;
+        self.needs_flush |= budget.sent_bytes < before;
+        if written == Written::All && self.needs_flush {
+            match Pin::new(&mut self.stream).poll_flush(cx)? {
+                Poll::Ready(()) => self.needs_flush = false,
+                Poll::Pending => written = Written::Blocked,
+            }
+        }
+
+        if budget.sent_bytes < before {
+            self.sent_anything = true;
+            self.last_traffic = now;
+            self.unread_since = None;
+        }
+
+        match written {
+            Written::Blocked => self.unread_since = self.unread_since.or(Some(now)),
+            Written::All => self.unread_since = None,
+            Written::Yielded => {}
+        }
+        Ok(written)
+    }
+
+    fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<std::io::Result<usize>> {
+        if self.reader.holds_nothing() {
+            ready!(stream::poll_read_ready(&mut self.stream, cx))?;
+        }
+        let Some((arrived, length)) = self.reader.large() else {
+            return self.reader.poll_receive(cx, &mut self.stream, usize::MAX);
+        };
+
+        // Reserve no memory for an announced length before data arrives.
+        ready!(stream::poll_read_ready(&mut self.stream, cx))?;
+        let NextRequest::Arriving(incoming) = &mut self.next else { return Poll::Pending };
+        let new = || FrameMemory::new(&self.shared.budget, self.reader.api_key(), length);
+        let memory = incoming.memory.get_or_insert_with(new);
+        let Poll::Ready(room) = memory.poll_room(cx, &self.address, arrived, length) else {
+            incoming.is_paused = true;
+            return Poll::Pending;
+        };
+
+        let received = self.reader.poll_receive(cx, &mut self.stream, room);
+        memory.received(self.reader.arrived(length));
+        received
+    }
+
+    /// Accepts no more requests. The connection ends when all pending responses are sent, or after `grace`. The first
+    /// reason is kept.
+    fn drain(&mut self, ending: CloseEvent, grace: Duration) {
+        if matches!(self.phase, Phase::Open) {
+            self.phase = Phase::Draining { ending, deadline: self.now + grace };
+        }
+    }
+
+    /// Closes our side, then waits briefly for the client to close its side.
+    fn poll_end(&mut self, cx: &mut Context<'_>) -> Poll<CloseEvent> {
+        if let Phase::Draining { ending, .. } = &self.phase {
+            let ending = ending.clone();
+            if ending.because == CloseLabel::Client || !self.sent_anything {
+                return Poll::Ready(ending);
+            }
+            if Pin::new(&mut self.stream).poll_shutdown(cx).is_pending() {
+                return Poll::Pending;
+            }
+            self.phase = Phase::Lingering { ending, deadline: self.now + LINGER };
+        }
+
+        let Phase::Lingering { ending, .. } = &self.phase else { return Poll::Pending };
+        let mut scrap = [0; 4096];
+        loop {
+            let mut scrap = ReadBuf::new(&mut scrap);
+            match Pin::new(&mut self.stream).poll_read(cx, &mut scrap) {
+                Poll::Pending => return Poll::Pending,
+                Poll::Ready(Ok(())) if !scrap.filled().is_empty() => {}
+                Poll::Ready(_) => return Poll::Ready(ending.clone()),
+            }
+        }
+    }
+}

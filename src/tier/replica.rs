@@ -1,0 +1,99 @@
+//! The remote tier of one replica. Only while it leads does it know the manifest.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwapOption;
+use ketcd_base::types::{Offset, TopicId};
+use ketcd_base::warn;
+use parking_lot::Mutex;
+
+use super::error::{TierError, TierResult};
+use super::fence::newest_manifest;
+use super::leader::{Leadership, TierLeader};
+use super::remote_segment::RemoteSegmentMeta;
+use super::storage::RemoteStorage;
+use super::store::prefix_of;
+
+/// How long a replica waits for a producer snapshot. Replication comes first.
+const SNAPSHOT_WITHIN: Duration = Duration::from_secs(10);
+
+pub struct Tier {
+    storage: Arc<RemoteStorage>,
+    generation: u32,
+    prefix: String,
+    leader: ArcSwapOption<TierLeader>,
+    /// When the download of a producer snapshot has last failed.
+    snapshot_failed_at: Mutex<Option<Duration>>,
+}
+
+impl Tier {
+    pub fn new(storage: Arc<RemoteStorage>, topic: TopicId, generation: u32, partition: i32) -> Arc<Self> {
+        let prefix = prefix_of(topic, generation, partition);
+        Arc::new(Self {
+            storage,
+            generation,
+            prefix,
+            leader: ArcSwapOption::empty(),
+            snapshot_failed_at: Mutex::default(),
+        })
+    }
+
+    pub const fn generation(&self) -> u32 {
+        self.generation
+    }
+
+    pub fn leader(&self) -> Option<Arc<TierLeader>> {
+        self.leader.load_full()
+    }
+
+    /// Claims the manifest in the background.
+    pub fn lead(&self, leadership: Leadership) -> Arc<TierLeader> {
+        let leader = TierLeader::start(Arc::clone(&self.storage), self.prefix.clone(), leadership);
+        self.leader.swap(Some(Arc::clone(&leader))).inspect(|earlier| earlier.resign());
+        leader
+    }
+
+    pub fn resign(&self) {
+        self.leader.swap(None).inspect(|leader| leader.resign());
+    }
+
+    /// The state of the producers for a log that begins at `at`, if a remote segment ends there. Without it, the replica would not recognise a repeated
+    /// batch from before that offset.
+    pub async fn producer_snapshot(self: &Arc<Self>, at: Offset) -> Option<Vec<u8>> {
+        // The leader's start has moved during the last wait, and would move again.
+        let failed_at = *self.snapshot_failed_at.lock();
+        if failed_at.is_some_and(|at| self.storage.clock.elapsed() < at + SNAPSHOT_WITHIN) {
+            return None;
+        }
+        let tier = Arc::clone(self);
+        let download = async move {
+            let found = tokio::time::timeout(SNAPSHOT_WITHIN, tier.download_snapshot(at)).await;
+            found.unwrap_or_else(|_| Err(TierError::Store("the object store does not respond".to_owned())))
+        };
+        self.storage.run(download).await.unwrap_or_else(|cause| {
+            warn!(folder = self.prefix, %at, %cause, "a log begins without the state of its producers");
+            *self.snapshot_failed_at.lock() = Some(self.storage.clock.elapsed());
+            None
+        })
+    }
+
+    async fn download_snapshot(&self, at: Offset) -> TierResult<Option<Vec<u8>>> {
+        let store = &self.storage.store;
+        let manifest = newest_manifest(store, &self.prefix).await?.unwrap_or_default();
+        let Some(remote_segment) =
+            manifest.remote_segments.iter().rfind(|remote_segment| remote_segment.end == at)
+        else {
+            return Ok(None);
+        };
+        Ok(RemoteSegmentMeta::download(store, &remote_segment.meta_name(&self.prefix))
+            .await?
+            .producer_snapshot())
+    }
+}
+
+impl Drop for Tier {
+    fn drop(&mut self) {
+        self.resign();
+    }
+}

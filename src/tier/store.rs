@@ -1,0 +1,406 @@
+//! The calls to the store. Each has a deadline.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use futures_util::future::join_all;
+use ketcd_base::telemetry::events;
+use ketcd_base::types::{TopicId, random, task};
+use ketcd_config::StoreConfig;
+use object_store::path::Path;
+use object_store::{ObjectStore as _, ObjectStoreExt as _};
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout};
+
+use super::backup::{self, Version};
+use super::connect::lifecycle::Lifecycle;
+use super::connect::{Checksums, Connection, SetupWarning, connect, refuses_checksums};
+use super::error::{TierError, TierResult};
+use super::upload::Upload;
+
+const MARKERS: &str = "store";
+/// The most concurrent calls. Each needs a socket.
+const CALLS_MAX: usize = 96;
+/// The most concurrent deletions of one caller. Not every relative of S3 can delete several objects in a call.
+const DELETIONS_MAX: usize = 16;
+/// The most objects in one call, as in S3.
+const OBJECTS_MAX: usize = 1_000;
+/// After a failure, a client of this age is replaced, because its credentials may have changed.
+const CONNECT_AGAIN: Duration = Duration::from_secs(5);
+
+/// The sizes of objects, by their names.
+pub type Sizes = BTreeMap<String, u64>;
+
+/// The folder of one generation of a topic's tier.
+pub fn prefix_of_generation(topic: TopicId, generation: u32) -> String {
+    format!("topics/{topic}/{generation}")
+}
+
+/// The folder of a partition.
+pub fn prefix_of(topic: TopicId, generation: u32, partition: i32) -> String {
+    format!("{}/{partition}", prefix_of_generation(topic, generation))
+}
+
+/// The empty object that ties a bucket to a cluster. Without it, a wrong bucket would look like an empty one (rule R7).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Marker {
+    pub cluster_id: String,
+    pub store_id: String,
+}
+
+impl Marker {
+    /// A marker with a new store id.
+    pub fn new(cluster_id: impl Into<String>) -> Self {
+        Self { cluster_id: cluster_id.into(), store_id: random::uuid().simple().to_string() }
+    }
+
+    pub fn name(&self) -> String {
+        format!("{MARKERS}/{}.{}", self.cluster_id, self.store_id)
+    }
+
+    fn parse(name: &str) -> Option<Self> {
+        let (cluster_id, store_id) = name.rsplit_once('/')?.1.rsplit_once('.')?;
+        if cluster_id.is_empty() {
+            return None;
+        }
+        Some(Self { cluster_id: cluster_id.into(), store_id: store_id.into() })
+    }
+}
+
+/// What the fence needs of a store. The simulation has another implementation.
+#[allow(async_fn_in_trait, reason = "callers know the type, and so whether its futures are Send")]
+pub trait Bucket {
+    async fn put(&self, name: &str, contents: Bytes) -> TierResult;
+
+    async fn get(&self, name: &str) -> TierResult<Bytes>;
+
+    /// `None` if there is no such object.
+    async fn size_of(&self, name: &str) -> TierResult<Option<u64>>;
+
+    /// All objects below a folder. It shows every write that has succeeded before.
+    async fn list(&self, prefix: &str) -> TierResult<Sizes>;
+
+    /// Takes the objects that it has deleted out of `names`, also if it fails. An object that does not exist is no error.
+    async fn delete(&self, names: &mut Vec<String>) -> TierResult;
+
+    /// Fails unless this is the cluster's bucket, and the cluster's metadata is not older than its backup there.
+    async fn check(&self) -> TierResult;
+}
+
+/// The configured store. It connects at its first call, so a broker starts without it.
+pub struct Store {
+    config: StoreConfig,
+    connection: tokio::sync::Mutex<Option<Connected>>,
+    calls: Semaphore,
+    owner: Mutex<Owner>,
+    checksums: Mutex<Checksums>,
+    /// Those of the last connection.
+    warnings: Mutex<Vec<SetupWarning>>,
+    /// Set when the marker is missing. Whatever was written before may be missing too.
+    pub was_wrong: AtomicBool,
+    /// The bucket had no later metadata than this process. [`Bucket::check`] looks again only when this is cleared.
+    is_current: AtomicBool,
+}
+
+struct Connected {
+    connection: Arc<Connection>,
+    since: Instant,
+}
+
+/// What the cluster's metadata says about its bucket.
+#[derive(Default)]
+pub struct Owner {
+    pub marker: Option<Marker>,
+    /// All changes are refused.
+    pub is_read_only: bool,
+    /// No backup of the metadata may be later than this.
+    pub last_backup: Version,
+}
+
+impl Store {
+    pub fn new(config: StoreConfig) -> Self {
+        Self {
+            config,
+            connection: None.into(),
+            calls: Semaphore::new(CALLS_MAX),
+            owner: Mutex::default(),
+            checksums: Mutex::default(),
+            warnings: Mutex::default(),
+            was_wrong: false.into(),
+            is_current: false.into(),
+        }
+    }
+
+    pub const fn config(&self) -> &StoreConfig {
+        &self.config
+    }
+
+    pub fn set_owner(&self, owner: Owner) {
+        *self.owner.lock() = owner;
+    }
+
+    pub fn is_read_only(&self) -> bool {
+        self.owner.lock().is_read_only
+    }
+
+    /// Makes the next [`Bucket::check`] look for a later backup of the metadata again.
+    pub fn doubt_metadata(&self) {
+        self.is_current.store(false, Ordering::Relaxed);
+    }
+
+    /// What does not work as the settings may suggest, as far as the calls so far have shown.
+    pub fn warnings(&self) -> Vec<SetupWarning> {
+        self.warnings.lock().clone()
+    }
+
+    pub async fn markers(&self) -> TierResult<Vec<Marker>> {
+        Ok(self.list(MARKERS).await?.keys().filter_map(|name| Marker::parse(name)).collect())
+    }
+
+    /// The id of a cluster that has its marker or a backup in the bucket.
+    pub async fn find_cluster(&self) -> TierResult<Option<String>> {
+        if let Some(marker) = self.markers().await?.pop() {
+            return Ok(Some(marker.cluster_id));
+        }
+
+        let backups = self.list(backup::FOLDER).await?;
+        Ok(backups.keys().find_map(|name| backup::cluster_of(name)).map(str::to_owned))
+    }
+
+    /// The whole names of the folders directly below `prefix`.
+    pub async fn folders(&self, prefix: &str) -> TierResult<Vec<String>> {
+        let listed = self
+            .call(prefix, |store, path| async move { store.objects.list_with_delimiter(Some(&path)).await });
+        Ok(listed.await.map_err(no_bucket)?.common_prefixes.into_iter().map(String::from).collect())
+    }
+
+    /// Returns fewer bytes if the object ends before the range does.
+    pub async fn get_range(&self, name: &str, range: Range<u64>) -> TierResult<Bytes> {
+        let read = self.call(name, |store, path| async move {
+            match store.objects.get_range(&path, range.clone()).await {
+                Err(_) if store.objects.head(&path).await?.size <= range.start => Ok(Bytes::new()),
+                read => read,
+            }
+        });
+        read.await
+    }
+
+    /// What the bucket does with objects by itself, such as with the new one `probe`. `None` unless the store is a relative of S3.
+    pub async fn lifecycle(&self, probe: &str) -> TierResult<Option<Lifecycle>> {
+        let read = self.call(probe, |store, path| async move {
+            match &store.lifecycle {
+                Some(reader) => reader.read(&path).await.map(Some),
+                None => Ok(None),
+            }
+        });
+        read.await
+    }
+
+    /// Outdated metadata would apply its retention to the bucket, and replace the later backups (rule R7).
+    async fn check_current(&self, folder: &str) -> TierResult {
+        if self.is_current.load(Ordering::Relaxed) || self.is_read_only() {
+            return Ok(());
+        }
+
+        // ORDER: a backup is noted before it is written, so the listing comes first.
+        let backups = backup::list(self, folder).await?;
+        let last_noted = self.owner.lock().last_backup.name(folder);
+        if backups.first().is_some_and(|newest| *newest > last_noted) {
+            return Err(TierError::Outdated);
+        }
+
+        self.is_current.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    pub(super) fn check_writable(&self) -> TierResult {
+        if self.is_read_only() { Err(TierError::ReadOnly) } else { Ok(()) }
+    }
+
+    pub(super) fn sends_checksums(&self) -> bool {
+        matches!(*self.checksums.lock(), Checksums::Sent)
+    }
+
+    /// Stops sending checksums if they are the cause of `error`.
+    pub(super) async fn note_failed_upload(&self, error: &TierError) {
+        if let TierError::Store(cause) = error
+            && refuses_checksums(cause)
+        {
+            let mut connection = self.connection.lock().await;
+            *self.checksums.lock() = Checksums::Refused(cause.clone());
+            *connection = None;
+        }
+    }
+
+    /// Makes one call about the object or folder `name`.
+    pub(super) async fn call<T, F: Future<Output = object_store::Result<T>>>(
+        &self,
+        name: &str,
+        call: impl FnOnce(Arc<Connection>, Path) -> F,
+    ) -> TierResult<T> {
+        self.call_within(self.config.request_timeout, name, call).await
+    }
+
+    pub(super) async fn call_within<T, F: Future<Output = object_store::Result<T>>>(
+        &self,
+        limit: Duration,
+        name: &str,
+        call: impl FnOnce(Arc<Connection>, Path) -> F,
+    ) -> TierResult<T> {
+        let called = timeout(limit, async {
+            let _permit = self.calls.acquire().await;
+            let connection = self.connection().await?;
+            match call(Arc::clone(&connection), path_of(name)).await {
+                Ok(value) => Ok(value),
+                Err(object_store::Error::NotFound { .. }) => Err(TierError::Missing(name.to_owned())),
+                Err(error) => {
+                    self.connection
+                        .lock()
+                        .await
+                        .take_if(|connected| connected.since.elapsed() > CONNECT_AGAIN);
+                    Err(TierError::Store(connection.describe(&error)))
+                }
+            }
+        });
+
+        events::REMOTE_REQUESTS.count();
+        let outcome = match called.await {
+            Ok(outcome) => outcome,
+            Err(_) => Err(TierError::Store(format!("the object store did not respond within {limit:?}"))),
+        };
+        if outcome.is_err() {
+            events::REMOTE_ERRORS.count();
+        }
+        outcome
+    }
+
+    async fn connection(&self) -> TierResult<Arc<Connection>> {
+        let mut known = self.connection.lock().await;
+        if let Some(connected) = &*known {
+            return Ok(Arc::clone(&connected.connection));
+        }
+
+        let config = self.config.clone();
+        let checksums = self.checksums.lock().clone();
+        let connected = task::spawn_blocking(move || connect(&config, &checksums)).await;
+        let connected = connected.map_err(|panic| TierError::Store(panic.to_string()))?;
+        let connection = Arc::new(connected.map_err(|error| TierError::Store(error.to_string()))?);
+
+        self.warnings.lock().clone_from(&connection.warnings);
+        *known = Some(Connected { connection: Arc::clone(&connection), since: Instant::now() });
+        Ok(connection)
+    }
+}
+
+/// A name from a listing must not be escaped again.
+fn path_of(name: &str) -> Path {
+    Path::parse(name).unwrap_or_else(|_| name.into())
+}
+
+/// Only a read shows that an object is missing.
+fn no_bucket(error: TierError) -> TierError {
+    match error {
+        TierError::Missing(_) => TierError::Store("404 Not Found: the bucket does not exist".to_owned()),
+        other => other,
+    }
+}
+
+impl Bucket for Store {
+    async fn put(&self, name: &str, contents: Bytes) -> TierResult {
+        loop {
+            let had_checksums = self.sends_checksums();
+            let mut upload = Upload::new(name.to_owned());
+            upload.push(contents.clone());
+            let Err(error) = upload.finish(self).await else { return Ok(()) };
+
+            upload.abort(self).await;
+            if self.sends_checksums() == had_checksums {
+                return Err(error);
+            }
+        }
+    }
+
+    async fn get(&self, name: &str) -> TierResult<Bytes> {
+        self.call(name, |store, path| async move { store.objects.get(&path).await?.bytes().await }).await
+    }
+
+    async fn size_of(&self, name: &str) -> TierResult<Option<u64>> {
+        match self.call(name, |store, path| async move { store.objects.head(&path).await }).await {
+            Ok(object) => Ok(Some(object.size)),
+            Err(TierError::Missing(_)) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn list(&self, prefix: &str) -> TierResult<Sizes> {
+        let mut sizes = Sizes::new();
+        let mut listing = None;
+        loop {
+            // Each page has its own deadline.
+            let listing = &mut listing;
+            let page = self.call(prefix, |store, path| async move {
+                let objects = listing.get_or_insert_with(|| store.objects.list(Some(&path)));
+                let mut page = Vec::new();
+                while page.len() < OBJECTS_MAX
+                    && let Some(object) = objects.next().await
+                {
+                    page.push(object?);
+                }
+                Ok(page)
+            });
+            let page = page.await.map_err(no_bucket)?;
+
+            let is_last = page.len() < OBJECTS_MAX;
+            sizes.extend(page.into_iter().map(|object| (object.location.into(), object.size)));
+            if is_last {
+                return Ok(sizes);
+            }
+        }
+    }
+
+    async fn delete(&self, names: &mut Vec<String>) -> TierResult {
+        self.check_writable()?;
+
+        let mut outcome = Ok(());
+        while outcome.is_ok() && !names.is_empty() {
+            let some = names.split_off(names.len().saturating_sub(DELETIONS_MAX));
+            let calls = some
+                .iter()
+                .map(|name| self.call(name, |store, path| async move { store.objects.delete(&path).await }));
+            let results = join_all(calls).await;
+
+            for (name, result) in some.into_iter().zip(results) {
+                if let Err(TierError::Store(cause)) = result {
+                    // It is tried last, so that a locked object does not keep the others.
+                    names.insert(0, name);
+                    outcome = Err(TierError::NotDeleted(cause));
+                }
+            }
+        }
+        outcome
+    }
+
+    async fn check(&self) -> TierResult {
+        if self.config.url.is_none() {
+            return Err(TierError::Store("this broker has no remote.storage.url".to_owned()));
+        }
+
+        let marker = self.owner.lock().marker.clone().ok_or(TierError::NotMarked)?;
+        match self.get(&marker.name()).await {
+            Ok(_) => {}
+            Err(TierError::Missing(name)) => {
+                self.was_wrong.store(true, Ordering::Relaxed);
+                return Err(TierError::WrongBucket(name));
+            }
+            Err(error) => return Err(error),
+        }
+
+        self.check_current(&backup::metadata_folder(&marker.cluster_id)).await
+    }
+}

@@ -1,0 +1,106 @@
+//! The route at which a user logs in and out.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use axum::extract::{ConnectInfo, DefaultBodyLimit, State};
+use axum::http::StatusCode;
+use axum::routing::get;
+use axum::{Json, Router};
+use ketcd_admin::prelude::*;
+use ketcd_base::types::random;
+use ketcd_base::{info, warn};
+use ketcd_broker::auth::users;
+use ketcd_handlers::sasl_authenticate::has_password;
+use ketcd_security::sasl::Mechanism;
+use serde::Deserialize;
+use serde_json::json;
+
+use super::sessions::{Attempt, Session};
+use super::visitor::{RecordAccess, Visitor, why_no_login};
+use super::{HttpFailure, WebState};
+
+const LOGIN_BYTES_MAX: usize = 4 << 10;
+
+pub fn routes() -> Router<Arc<WebState>> {
+    let session = get(describe).post(log_in).delete(log_out);
+    Router::new().route("/session", session).layer(DefaultBodyLimit::max(LOGIN_BYTES_MAX))
+}
+
+/// What the page offers to a visitor.
+#[derive(Serialize)]
+struct Access {
+    #[serde(flatten)]
+    records: RecordAccess,
+    logged_in_as: Option<String>,
+    /// Whether a login would show or allow more.
+    offers_login: bool,
+    /// Whether the visitor may change something.
+    actions: bool,
+    /// Whether the visitor may also delete something, and change settings.
+    destructive_actions: bool,
+    /// Whether the visitor may see the brokers and the health.
+    overview: bool,
+}
+
+async fn describe(visitor: Visitor) -> Json<Access> {
+    let keys = visitor.broker.broker_config();
+    let actions = visitor.may_act().is_ok();
+    let gives_more = visitor.is_known("").is_err() || keys.admin_actions_enable && !actions;
+    let offers_login = gives_more && why_no_login(keys, visitor.address).is_none();
+    let overview = visitor.may_see_brokers().is_ok();
+    Json(Access {
+        records: visitor.record_access(),
+        destructive_actions: visitor.may_destroy().is_ok(),
+        logged_in_as: visitor.user,
+        offers_login,
+        actions,
+        overview,
+    })
+}
+
+#[derive(Deserialize)]
+struct Form {
+    user: String,
+    password: String,
+}
+
+async fn log_in(
+    State(web): State<Arc<WebState>>,
+    ConnectInfo(client): ConnectInfo<SocketAddr>,
+    Json(Form { user, password }): Json<Form>,
+) -> Result<Json<serde_json::Value>, HttpFailure> {
+    let broker = web.broker()?;
+    let address = client.ip().to_canonical();
+    let keys = broker.broker_config();
+    if let Some(reason) = why_no_login(keys, address) {
+        return Err(HttpFailure::new(StatusCode::FORBIDDEN, reason));
+    }
+    let attempt = Attempt { address, user: user.clone(), at: broker.cx.clock.elapsed() };
+    if !web.sessions.lock().admits(&attempt) {
+        return Err(HttpFailure::new(
+            StatusCode::TOO_MANY_REQUESTS,
+            "too many failed logins: try again in a minute",
+        ));
+    }
+    // ORDER: a password that changes during the check must end the session.
+    let credential = users::plain_verifier(&broker.image(), &user);
+    let mut listeners = keys.listeners.iter().filter_map(|listener| listener.security.sasl.as_ref());
+    let sasl = listeners
+        .find(|sasl| sasl.mechanisms.contains(&Mechanism::Plain) && sasl.plain_users.contains_key(&user));
+    if !has_password(broker, sasl, &user, password.into()).await {
+        // The user name is not logged, because people sometimes type their password into that field.
+        warn!(client = %address, "a login to the web UI has failed: wrong user or password");
+        return Err(HttpFailure::new(StatusCode::FORBIDDEN, "wrong user or password"));
+    }
+    info!(client = %address, user, "logged in to the web UI");
+    let id = format!("{}{}", random::uuid().simple(), random::uuid().simple());
+    web.sessions.lock().begin(&attempt, Session { id: id.as_str().into(), user, credential });
+    Ok(Json(json!({ "session": id })))
+}
+
+async fn log_out(mut visitor: Visitor) -> Json<Access> {
+    visitor.web.sessions.lock().end(&visitor.session);
+    visitor.user = None;
+    describe(visitor).await
+}
