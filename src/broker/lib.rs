@@ -160,10 +160,10 @@ impl Broker {
         task::spawn_tracked(tasks, drain::run(self.elections.clone(), stop.clone()));
         task::spawn_tracked(tasks, failure_detector::run(self.elections.clone(), stop.clone()));
         task::spawn_tracked(tasks, links::run(self.cx.clone(), self.peers.security.clone(), stop.clone()));
-        let isr_checks = self.replicas.isr_checks.clone();
+        let partition_events = self.replicas.partition_events.clone();
         task::spawn_tracked(
             tasks,
-            links::deposed::run(self.cx.clone(), self.peers.clone(), isr_checks, stop.clone()),
+            links::deposed::run(self.cx.clone(), self.peers.clone(), partition_events, stop.clone()),
         );
         task::spawn_tracked(tasks, isr::run(self.replicas.clone(), stop.clone()));
         task::spawn_tracked(tasks, damage::run(self.replicas.clone(), stop.clone()));

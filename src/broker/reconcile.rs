@@ -55,7 +55,7 @@ pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
             }
             // The image with a registration may arrive before the session knows it.
             Ok(()) = registrations.changed() => reconciler.carry_out(&images.borrow_and_update().clone()),
-            () = broker.replicas.isr_checks.roles_requested() => {
+            () = broker.replicas.partition_events.roles_requested() => {
                 reconciler.roles_are_due = true;
                 reconciler.carry_out(&images.borrow_and_update().clone())
             }
@@ -304,9 +304,9 @@ impl Reconciler {
                 match self.cx.log_dirs.open_log(&name, source.id, Arc::clone(&config)) {
                     Ok(log) => {
                         let clock = self.cx.clock.clone();
-                        let isr_checks = Arc::clone(&self.broker.replicas.isr_checks);
+                        let partition_events = Arc::clone(&self.broker.replicas.partition_events);
                         let losses = &self.broker.replicas.losses;
-                        let partition = Partition::new(name, source.id, log, clock, isr_checks, Arc::clone(losses));
+                        let partition = Partition::new(name, source.id, log, clock, partition_events, Arc::clone(losses));
                         // Whether the replica was assigned here before this process started.
                         let was_here = !state.adding.contains(&me.id) && is_older;
                         let is_given_up = image.is_restored_from_bucket() && image.is_from_backup(source, state);

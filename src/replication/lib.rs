@@ -17,10 +17,10 @@
 
 pub mod deposed;
 pub mod election;
+pub mod events;
 pub mod fetch_waiter;
 pub mod follower;
 pub mod holes;
-pub mod isr_checks;
 pub mod leader;
 pub mod links;
 pub mod members;
@@ -38,9 +38,17 @@ mod tests;
 pub mod tiered;
 pub mod traffic;
 
-pub use isr_checks::{IsrCheckQueue, PartitionSet};
+pub use events::{PartitionEvents, PartitionSet};
 pub use ketcd_metadata::txn::partition_ref as record;
 pub use offline::{OfflineReason, Stage};
 pub use partition::{
     Acks, Appended, Applied, Losses, LossesSnapshot, Partition, PartitionError, Role, Source,
 };
+
+/// The names under which released versions of the library have [`events`] and [`PartitionEvents`].
+#[doc(hidden)]
+pub mod isr_checks {
+    pub use crate::events::{PartitionEvents as IsrCheckQueue, PartitionSet};
+}
+#[doc(hidden)]
+pub use isr_checks::IsrCheckQueue;

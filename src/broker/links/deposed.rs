@@ -11,7 +11,7 @@ use ketcd_client::inter_broker::Leaders;
 use ketcd_client::{BrokerConn, ClientError};
 use ketcd_metadata::SessionState;
 use ketcd_metadata::image::ClusterImage;
-use ketcd_replication::IsrCheckQueue;
+use ketcd_replication::PartitionEvents;
 use ketcd_replication::deposed::{
     CorrectedImage, EtcdOutage, OutageRound, Outdated, PeerMetadata, SessionStep, may_be_isolated,
 };
@@ -31,12 +31,12 @@ const SESSION_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 pub async fn run(
     cx: Arc<BrokerContext>,
     peers: Arc<Peers>,
-    isr_checks: Arc<IsrCheckQueue>,
+    partition_events: Arc<PartitionEvents>,
     stop: CancellationToken,
 ) {
     let mut images = ImageUpdates::new(&cx, stop.clone());
     let mut corrector =
-        Corrector { cx, peers, isr_checks, outage: EtcdOutage::default(), peer: None, used: None };
+        Corrector { cx, peers, partition_events, outage: EtcdOutage::default(), peer: None, used: None };
     let mut pause = None;
     while let Some(image) = images.next(pause).await {
         pause = stop.run_until_cancelled(corrector.check(&image)).await.flatten();
@@ -46,7 +46,7 @@ pub async fn run(
 struct Corrector {
     cx: Arc<BrokerContext>,
     peers: Arc<Peers>,
-    isr_checks: Arc<IsrCheckQueue>,
+    partition_events: Arc<PartitionEvents>,
     outage: EtcdOutage,
     peer: Option<PeerMetadata>,
     used: Option<Inputs>,
@@ -161,7 +161,7 @@ impl Corrector {
         }
 
         self.cx.corrected.store(corrected.map(Arc::new));
-        self.isr_checks.request_roles();
+        self.partition_events.request_roles();
         match now {
             _ if now == before => {}
             Some(why) => warn!("{}", describe(why)),

@@ -56,7 +56,7 @@ pub async fn run(replicas: Arc<Replicas>, stop: CancellationToken) {
 fn full_followers(replicas: &Replicas, image: &ClusterImage) -> BTreeMap<BrokerId, Vec<FullFollower>> {
     let me = replicas.cx.id();
     let mut by_leader: BTreeMap<BrokerId, Vec<FullFollower>> = BTreeMap::new();
-    for partition in replicas.isr_checks.troubled.all() {
+    for partition in replicas.partition_events.troubled.all() {
         let is_full = matches!(partition.offline_state(), Some((OfflineReason::NotWritten, _)));
         if !is_full || !partition.log().is_recovered() {
             continue;

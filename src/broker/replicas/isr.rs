@@ -68,7 +68,7 @@ impl Checks {
             tokio::select! {
                 biased;
                 _ = intervals.tick() => self.check_again(),
-                partitions = self.replicas.isr_checks.busy.next(usize::MAX) => drop(self.check(partitions)),
+                partitions = self.replicas.partition_events.busy.next(usize::MAX) => drop(self.check(partitions)),
             }
             tokio::task::yield_now().await;
         }
@@ -78,14 +78,14 @@ impl Checks {
         let partitions = self.again.take(usize::MAX);
         partitions.iter().for_each(|partition| partition.begin_check_interval());
         let (busy, idle): (Vec<_>, Vec<_>) = partitions.into_iter().partition(|one| one.log().is_open());
-        idle.iter().for_each(|partition| self.replicas.isr_checks.idle.add(partition));
+        idle.iter().for_each(|partition| self.replicas.partition_events.idle.add(partition));
         drop(self.check(busy));
     }
 
     /// One batch at a time, and none during elections: after the loss of a broker, partitions without a leader need etcd first.
     async fn of_idle(&self) {
         loop {
-            let partitions = self.replicas.isr_checks.idle.next(IDLE_BATCH).await;
+            let partitions = self.replicas.partition_events.idle.next(IDLE_BATCH).await;
             drop(self.replicas.elections.campaign.lock().await);
             let is_full = partitions.len() == IDLE_BATCH;
             let Some(batch) = self.check(partitions) else {
@@ -132,7 +132,7 @@ impl Checks {
             // It may become a problem before the next check.
             let waits = !partition.waits_for(LASTING.saturating_sub(CHECK_INTERVAL_MAX)).is_empty();
             if waits || partition.with_leader(Leader::is_cut_off) == Some(true) {
-                replicas.isr_checks.troubled.add(partition);
+                replicas.partition_events.troubled.add(partition);
             }
         }
 

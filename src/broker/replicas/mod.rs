@@ -13,7 +13,7 @@ pub(super) mod set_aside;
 use std::sync::Arc;
 
 use ketcd_config::Dynamic;
-use ketcd_replication::{IsrCheckQueue, Losses};
+use ketcd_replication::{Losses, PartitionEvents};
 use parking_lot::Mutex;
 
 use self::committed::Collection;
@@ -34,7 +34,7 @@ pub struct Replicas {
     coordinators: Arc<Coordinators>,
     share_groups: Arc<ShareGroups>,
     /// Partitions whose ISR must be checked.
-    pub(super) isr_checks: Arc<IsrCheckQueue>,
+    pub(super) partition_events: Arc<PartitionEvents>,
     pub(super) losses: Arc<Losses>,
     pub fetchers: Fetchers,
     log_checks: LogChecks,
@@ -63,7 +63,7 @@ impl Replicas {
             elections,
             coordinators,
             share_groups,
-            isr_checks: Arc::default(),
+            partition_events: Arc::default(),
             losses: Arc::default(),
             fetchers,
             log_checks: LogChecks::default(),

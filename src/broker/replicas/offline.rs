@@ -57,6 +57,6 @@ pub(crate) async fn send(replicas: Arc<Replicas>, taken: Vec<(Arc<Partition>, Pa
     }
     for partition in partitions {
         partition.end_offline_change();
-        replicas.isr_checks.busy.add(&partition);
+        replicas.partition_events.busy.add(&partition);
     }
 }

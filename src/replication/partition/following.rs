@@ -110,7 +110,7 @@ impl Partition {
     /// Requests a new copy of the records that may lack their tombstone or marker (rule F9).
     pub fn note_missed_removals(&self) {
         self.has_missed_removals.store(true, Ordering::Relaxed);
-        self.isr_checks.to_repair.add(self);
+        self.partition_events.to_repair.add(self);
     }
 
     /// Whether the leader's last response has said that this follower may have missed a tombstone or marker.

@@ -35,9 +35,9 @@ pub use reading::Source;
 pub use roles::Applied;
 use tokio::sync::Notify;
 
+use super::events::PartitionEvents;
 use super::fetch_waiter::{FetchWaiter, FetchWaiters, PartitionKey};
 use super::follower::EpochLog;
-use super::isr_checks::IsrCheckQueue;
 use super::leader::{HandOver, Leader, UnsettledChange};
 use super::traffic::Traffic;
 
@@ -122,7 +122,7 @@ pub struct Partition {
     /// See [`Partition::has_missed`].
     compared_epoch: AtomicI32,
     waiting_appends: Arc<producer_queue::WaitingAppends>,
-    isr_checks: Arc<IsrCheckQueue>,
+    partition_events: Arc<PartitionEvents>,
     traffic: Traffic,
     /// The losses of all replicas of this broker.
     losses: Arc<Losses>,
@@ -181,14 +181,14 @@ struct Start {
 }
 
 impl Partition {
-    /// Creates a partition with its opened log; it has no role until [`Partition::apply`]. `isr_checks` queues it when a change of its
+    /// Creates a partition with its opened log; it has no role until [`Partition::apply`]. `partition_events` queues it when a change of its
     /// ISR is due.
     pub fn new(
         name: TopicPartition,
         topic_id: TopicId,
         log: Arc<Log>,
         clock: Clock,
-        isr_checks: Arc<IsrCheckQueue>,
+        partition_events: Arc<PartitionEvents>,
         losses: Arc<Losses>,
     ) -> Arc<Self> {
         Arc::new_cyclic(|me: &Weak<Self>| {
@@ -233,7 +233,7 @@ impl Partition {
                 has_unreplicated_writes: AtomicBool::new(false),
                 compared_epoch: AtomicI32::new(-1),
                 waiting_appends: Arc::default(),
-                isr_checks,
+                partition_events,
                 traffic: Traffic::default(),
                 losses,
                 least_end: Mutex::default(),

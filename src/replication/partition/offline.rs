@@ -38,7 +38,7 @@ impl Partition {
                 offline_state.reason = reason;
                 // For a temporary reason, the replica has stayed in the ELR.
                 offline_state.stage.send_replace(Stage::Pending);
-                self.isr_checks.busy.add(self);
+                self.partition_events.busy.add(self);
             }
             return offline_state.stage.subscribe();
         }
@@ -51,8 +51,8 @@ impl Partition {
         assigned.offline_state =
             Some(OfflineReplica { reason, last_role, stage, applied: false, in_flight: false });
         self.end_role(assigned);
-        self.isr_checks.troubled.add(self);
-        self.isr_checks.request_roles();
+        self.partition_events.troubled.add(self);
+        self.partition_events.request_roles();
         stages
     }
 
@@ -87,7 +87,7 @@ impl Partition {
         if offline_state.reason != OfflineReason::Gone {
             info!(partition = %self.name, "replica is online again");
         }
-        self.isr_checks.request_roles();
+        self.partition_events.request_roles();
     }
 
     /// Returns the change that removes this replica from the record, if `image` requires one, and marks it as sent until
@@ -116,7 +116,7 @@ impl Partition {
                     warn!(partition = %self.name, reason = reason.reason(), "no other replica has the committed records");
                 }
                 if !reason.is_temporary() {
-                    self.isr_checks.to_repair.add(self);
+                    self.partition_events.to_repair.add(self);
                 }
                 None
             }

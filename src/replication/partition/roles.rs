@@ -107,7 +107,7 @@ impl Partition {
         let role = match &mut assigned.offline_state {
             Some(offline_state) => {
                 offline_state.applied = true;
-                self.isr_checks.busy.add(self);
+                self.partition_events.busy.add(self);
                 Role::NotLeader { leader: None, epoch }
             }
             None => role,
@@ -225,7 +225,7 @@ impl Partition {
     /// Queues this partition for a check of its ISR.
     pub fn request_isr_check(&self) {
         let is_busy = self.log.is_open() || self.has_appends.load(Ordering::Relaxed);
-        if is_busy { &self.isr_checks.busy } else { &self.isr_checks.idle }.add(self);
+        if is_busy { &self.partition_events.busy } else { &self.partition_events.idle }.add(self);
     }
 
     /// Waits until the role has begun: the log is recovered after an unclean shutdown (rule B3), all appends of an earlier role
@@ -303,7 +303,7 @@ impl Partition {
         if let Some((seen, now)) = self.rolled_back_to(epoch) {
             // Rule E13: as leader it would use an epoch twice, as follower it would truncate acknowledged records.
             error!(partition = %self.name, %seen, %now, "{ROLLED_BACK}");
-            self.isr_checks.troubled.add(self);
+            self.partition_events.troubled.add(self);
             assigned.role = Role::NotLeader { leader: None, epoch };
             self.tier().inspect(|tier| tier.resign());
             leads = None;

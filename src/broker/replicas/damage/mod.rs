@@ -46,7 +46,7 @@ async fn repair_all(replicas: &Arc<Replicas>) {
                 replicas.forget_old_checks();
                 [replicas.with_holes(), deferred.take(usize::MAX)].concat()
             }
-            queued = replicas.isr_checks.to_repair.next(usize::MAX) => queued,
+            queued = replicas.partition_events.to_repair.next(usize::MAX) => queued,
         };
 
         for partition in due {

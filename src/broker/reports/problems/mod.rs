@@ -98,7 +98,7 @@ impl Reports {
 
     /// The partitions of this broker that have had a problem since the start.
     fn troubled(&self) -> Vec<Arc<Partition>> {
-        let mut partitions = self.replicas.isr_checks.troubled.all();
+        let mut partitions = self.replicas.partition_events.troubled.all();
         partitions.retain(|one| {
             let held = self.cx.partitions.partition(one.name().topic.as_str(), one.name().partition);
             held.is_some_and(|held| Arc::ptr_eq(&held, one))

@@ -59,7 +59,7 @@ impl PartitionSet {
 
 /// The work that partitions request from their broker, so that it need not poll all of them.
 #[derive(Default)]
-pub struct IsrCheckQueue {
+pub struct PartitionEvents {
     /// Partitions that clients use: they are checked first.
     pub busy: PartitionSet,
     /// Unused partitions: they are checked when there is time.
@@ -71,13 +71,13 @@ pub struct IsrCheckQueue {
     roles: Notify,
 }
 
-impl IsrCheckQueue {
+impl PartitionEvents {
     /// Requests that the newest image is applied again, for example because a replica went offline or came back online.
     pub fn request_roles(&self) {
         self.roles.notify_one();
     }
 
-    /// Waits for [`IsrCheckQueue::request_roles`].
+    /// Waits for [`PartitionEvents::request_roles`].
     pub async fn roles_requested(&self) {
         self.roles.notified().await;
     }
