@@ -32,6 +32,7 @@ pub mod replica_selector;
 pub mod restored;
 pub mod stop_order;
 #[cfg(any(test, feature = "testing"))]
+#[allow(clippy::unwrap_used, clippy::indexing_slicing)]
 pub mod testing;
 #[cfg(test)]
 mod tests;
