@@ -9,7 +9,7 @@ SHELL := /bin/bash
 
 CARGO ?= cargo
 SETUP := tests/setup
-RELEASED := $(notdir $(wildcard tests/released/versions/*))
+RELEASED := $(notdir $(wildcard tests/integration/released/versions/*))
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
 HOST_TUPLE = $(shell rustc --print host-tuple)
 RUN_ARGS ?=
@@ -45,18 +45,18 @@ static: build-needs
 
 # Build both images from source, with Docker or buildah, and run the README's first commands against each.
 image:
-	@tests/image/run.sh
+	@tests/packaging/image/run.sh
 
 # Install from the packages of `cargo package` and from a git URL, and try each program; INSTALL_ARGS=--debug is quicker.
 packages: build-needs
-	@tests/packages/run.sh $(INSTALL_ARGS)
+	@tests/packaging/packages/run.sh $(INSTALL_ARGS)
 
 # Write archive, wheel, images, chart and checksums to target/artifacts.
 release: release-program release-images release-chart release-checksums
 
 release-program: static
 	deploy/release.sh program
-	@tests/packages/artifacts.sh $(TARGET_DIR)/artifacts
+	@tests/packaging/packages/artifacts.sh $(TARGET_DIR)/artifacts
 
 release-images: static
 	deploy/release.sh images
@@ -129,8 +129,8 @@ deny:
 
 # Test that the image's build gets each file that the last `make test` has read for the program, and no local data.
 image-sources:
-	@tests/image/sources.sh "$(TARGET_DIR)/debug"
-	@tests/image/omissions.sh
+	@tests/packaging/image/sources.sh "$(TARGET_DIR)/debug"
+	@tests/packaging/image/omissions.sh
 
 # Test that the set-up waits for each of apt's locks.
 apt-locks:
@@ -264,23 +264,23 @@ sim-bugs: build-needs
 kubernetes: build etcd
 	@for peer in python java go kafka kcat s3 deploy kubernetes; do $(SETUP)/$$peer.sh || exit 1; done
 	$(CARGO) test --locked --no-run --test manual
-	@tests/kubernetes/run.sh
+	@tests/manual/kubernetes/run.sh
 
 # Cross-compile for 64-bit Arm, and test the README's first commands and a kill and restart under emulation.
 arm: build-needs
 	@$(SETUP)/arm.sh
 	CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc $(CARGO) build --release --locked --target aarch64-unknown-linux-gnu
-	@tests/arm/run.sh "$(TARGET_DIR)/aarch64-unknown-linux-gnu/release/ketcd"
+	@tests/packaging/arm.sh "$(TARGET_DIR)/aarch64-unknown-linux-gnu/release/ketcd"
 
 # Run `make test` with the code for macOS in the place of the calls of Linux, and then a broker and a cluster without /proc.
 portable: build-needs
 	@KETCD_TEST_FEATURES=portable $(MAKE) test
-	unshare --map-root-user --mount sh -c 'mount -t tmpfs none /proc && mkdir /proc/self && ln -s "$$0" /proc/self/exe && tests/packages/try.sh "$$0"' \
+	unshare --map-root-user --mount sh -c 'mount -t tmpfs none /proc && mkdir /proc/self && ln -s "$$0" /proc/self/exe && tests/packaging/packages/try.sh "$$0"' \
 		$(abspath $(TARGET_DIR)/debug/ketcd)
 
 # Link the program for macOS on Arm. It is not run.
 macos: build-needs
-	@tests/macos/link.sh
+	@tests/packaging/macos/link.sh
 
 # Test a rolling upgrade from each released version (or EARLIER=commit) to this one, back, and again, under load.
 upgrades: build-needs etcd
@@ -290,12 +290,12 @@ upgrades: build-needs etcd
 		$(CARGO) test --locked --test manual -- --nocapture upgrades:: || failed="$$failed $$commit"; \
 	done; [ -z "$$failed" ] || { echo "FAILED: upgrades from$$failed"; exit 1; }
 
-# Add a released version (COMMIT=commit) to tests/released: a data directory that it writes, its commands and answers, and its chart's values.
+# Add a released version (COMMIT=commit) to tests/integration/released: a data directory that it writes, its commands and answers, and its chart's values.
 record-release: build-needs
 	@$(SETUP)/earlier.sh $(COMMIT)
 	KETCD_RECORD_RELEASE=$(COMMIT) KETCD_EARLIER=$$($(SETUP)/earlier.sh $(COMMIT) --where) \
 	$(CARGO) test --locked --test integration -- released::record::
-	git show $(COMMIT):deploy/helm/ketcd/values.yaml >tests/released/versions/$(COMMIT)/values.yaml
+	git show $(COMMIT):deploy/helm/ketcd/values.yaml >tests/integration/released/versions/$(COMMIT)/values.yaml
 
 # --- Measurements
 

@@ -69,4 +69,4 @@ jobs:
       - run: brew install protobuf && rustup default 1.95
       - uses: Swatinem/rust-cache@v2
       - run: cargo build --locked
-      - run: tests/packages/try.sh target/debug/ketcd
+      - run: tests/packaging/packages/try.sh target/debug/ketcd

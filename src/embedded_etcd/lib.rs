@@ -2,7 +2,7 @@
 //!
 //! For a single machine: `ketcd dev` and nodes with `etcd.endpoints = embedded`. It implements the part of the API
 //! that the broker and `etcdctl` use: KV, Watch, Lease, status, alarms, defragmentation and the member list. It can have
-//! one user with a password. It has no peers and no TLS, and therefore refuses addresses other than loopback. `tests/metadata/`
+//! one user with a password. It has no peers and no TLS, and therefore refuses addresses other than loopback. `tests/integration/metadata/`
 //! compares it with real etcd servers.
 //!
 //! This module does not depend on the broker's keys. The logic is pure ([`store`], [`mvcc`], [`txn`], [`range`],

@@ -5,7 +5,7 @@
 need_or_leave apicurio javac "JDK"
 need_or_leave apicurio mvn "Maven"
 take_turns apicurio
-from=$repository/tests/clients/apicurio
+from=$repository/tests/system/clients/apicurio
 hash=$(inputs_hash "$0" "$from"/*)
 is_installed apicurio "$hash" && { say "apicurio: ready"; exit 0; }
 

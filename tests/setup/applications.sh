@@ -7,7 +7,7 @@ take_turns applications
 shopt -s nullglob
 
 for peer in flink debezium; do
-    from=$repository/tests/applications/$peer
+    from=$repository/tests/manual/applications/$peer
     hash=$(inputs_hash "$0" "$from"/*)
     is_installed $peer "$hash" && continue
 

@@ -5,7 +5,7 @@ need_or_leave deploy go "Go"
 # The scripts of the image run with the programs of this machine.
 need_package nc.openbsd netcat-openbsd
 take_turns deploy
-from=$repository/tests/deploy/render
+from=$repository/tests/system/deploy/render
 hash=$(inputs_hash "$0" "$from/go.mod" "$from/go.sum" "$from"/*.go)
 is_installed deploy "$hash" && { say "deploy: ready"; exit 0; }
 

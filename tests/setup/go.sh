@@ -3,7 +3,7 @@
 . "$(dirname "$0")/lib.sh"
 need_or_leave go go "Go"
 take_turns go
-from=$repository/tests/clients/go
+from=$repository/tests/system/clients/go
 hash=$(inputs_hash "$0" "$from/go.mod" "$from/go.sum" "$from"/*.go)
 is_installed go "$hash" && { say "go: ready"; exit 0; }
 

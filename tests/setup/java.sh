@@ -5,7 +5,7 @@
 need_or_leave java javac "JDK"
 need_or_leave java mvn "Maven"
 take_turns java
-from=$repository/tests/clients/java
+from=$repository/tests/system/clients/java
 
 # install PEER POM PROGRAM...
 install() {
@@ -28,5 +28,5 @@ install() {
     mark_installed "$peer" "$hash"
 }
 
-install java "$from/pom.xml" "$from"/*.java "$repository"/tests/cluster/*.java
+install java "$from/pom.xml" "$from"/*.java "$repository"/tests/system/cluster/*.java
 install java-4.4 "$from/4.4/pom.xml" "$from"/4.4/*.java

@@ -6,7 +6,7 @@
 need_or_leave kafka javac "JDK"
 need_or_leave kafka mvn "Maven"
 take_turns kafka
-from=$repository/tests/clients/kafka
+from=$repository/tests/system/clients/kafka
 
 # fetch PEER POM WHAT: copies the artifacts of a POM file into the folder of the peer, unless they are there.
 fetch() {

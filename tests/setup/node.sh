@@ -1,4 +1,4 @@
 #!/usr/bin/env bash
 # kafkajs and codecs for it that need no native build.
 . "$(dirname "$0")/lib.sh"
-npm_install node tests/clients/node
+npm_install node tests/system/clients/node

@@ -3,7 +3,7 @@
 . "$(dirname "$0")/lib.sh"
 need_or_leave python python3 "Python 3"
 take_turns python
-requirements=$repository/tests/clients/python/requirements.txt
+requirements=$repository/tests/system/clients/python/requirements.txt
 hash=$(inputs_hash "$0" "$requirements")
 is_installed python "$hash" && { say "python: ready"; exit 0; }
 

@@ -484,7 +484,7 @@ fn access_check_accepts_owners_tests_comments_and_strings() {
         ),
         ("src/broker/x.rs", "#[cfg(test)]\nfn only_for_tests() { std::fs::read(p); }\n"),
         ("src/broker/x.rs", "use std::fsync_like; use std::{fmt, io}; let fs = 1;"),
-        ("tests/broker/x.rs", "use std::fs;"),
+        ("tests/integration/broker/x.rs", "use std::fs;"),
     ] {
         assert_eq!(access_broken(&snippet(path, text)), Vec::<String>::new(), "{text}");
     }
@@ -506,7 +506,7 @@ fn test_modules_are_found_by_their_declarations() {
 #[test]
 fn harness_check_finds_sleeps_outside_of_the_harness() {
     for text in ["fn f() { std::thread::sleep(d) }", "use tokio::time::sleep;"] {
-        assert_eq!(harness_broken(&snippet("tests/broker/x.rs", text)).len(), 1, "{text}");
+        assert_eq!(harness_broken(&snippet("tests/integration/broker/x.rs", text)).len(), 1, "{text}");
         assert_eq!(harness_broken(&snippet("tests/harness/src/x.rs", text)), [""; 0], "{text}");
     }
 }
@@ -516,8 +516,8 @@ fn words_check_finds_unfinished_code() {
     for (path, text) in [
         ("src/log/x.rs", "// TODO later"),
         ("src/log/x.rs", "/* FIXME */"),
-        ("tests/broker/x.rs", "#[ignore]\n#[test]\nfn f() {}"),
-        ("tests/broker/x.rs", "#[ignore = \"slow\"]\n#[test]\nfn f() {}"),
+        ("tests/integration/broker/x.rs", "#[ignore]\n#[test]\nfn f() {}"),
+        ("tests/integration/broker/x.rs", "#[ignore = \"slow\"]\n#[test]\nfn f() {}"),
     ] {
         assert_eq!(words_broken(&snippet(path, text)).len(), 1, "{text}");
     }

@@ -12,7 +12,7 @@ fn each_promise_is_in_the_manual_and_has_its_tests() {
     let manual = manual.split_whitespace().collect::<Vec<_>>().join(" ");
     let code: String = ["src", "tests"].map(read_tree).iter().flatten().map(Source::text).collect();
 
-    let table = read_to_string(repository("tests/tiered/README.md")).unwrap();
+    let table = read_to_string(repository("tests/system/tiered/README.md")).unwrap();
     let (_, rows) = table.split_once("|---|---|\n").unwrap();
     for row in rows.lines() {
         let (promise, tests) = row.trim_matches(['|', ' ']).split_once(" | ").unwrap();

@@ -5,7 +5,7 @@
 //! `KETCD_SEEDED_BUG`.
 //!
 //! Every mutation has its switch in the broker's code, and the simulation in `src/sim` must find each, except those of restores that
-//! only `tests/cluster/operators` can find. But the simulation has models in the place of partitions, logs, the session and the watch. A
+//! only `tests/system/cluster/operators` can find. But the simulation has models in the place of partitions, logs, the session and the watch. A
 //! mutation with a second switch in such a model may be found there alone, so a unit test must also disable the broker's own guard
 //! (`guarded`). `tests/tidy/rules.rs` checks this.
 

@@ -56,7 +56,7 @@ impl Worker {
         }
         let mut java = Java::Client.command(&["ShareWorker"]);
         let mut python = command(interpreter);
-        python.arg(crate::repository("tests/clients/python/share_worker.py"));
+        python.arg(crate::repository("tests/system/clients/python/share_worker.py"));
         Ok([
             Self::start("java", java.args([bootstrap, groups[0], topic, &poll_records.to_string()])),
             Self::start("librdkafka", python.args([bootstrap, groups[1], topic, &poll_records.to_string()])),

@@ -1,4 +1,4 @@
-//! `tests/clients/jaas.rs` compares generated entries and files with Java's parsers.
+//! `tests/system/clients/jaas.rs` compares generated entries and files with Java's parsers.
 
 use super::*;
 use crate::sasl::Mechanism;

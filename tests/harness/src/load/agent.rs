@@ -17,7 +17,7 @@ pub enum Family {
     Librdkafka,
     /// Apache Kafka's own client: `Load.java`.
     Java,
-    /// franz-go: `tests/clients/go/load.go`.
+    /// franz-go: `tests/system/clients/go/load.go`.
     FranzGo,
 }
 
@@ -43,7 +43,7 @@ impl Family {
                     return Err(format!("{} is not there: run tests/setup/python.sh", python.display()));
                 }
                 let mut command = command(python);
-                command.arg(crate::repository("tests/cluster/librdkafka.py"));
+                command.arg(crate::repository("tests/system/cluster/librdkafka.py"));
                 Ok(command)
             }
             Self::Java => Java::Client.missing().map_or_else(|| Ok(Java::Client.command(&["Load"])), Err),

@@ -11,7 +11,7 @@
 //! | `fails` | The commands end with an error. |
 //! | `eventually` | The text tells the reader to wait, so the test repeats each command until its output is right. |
 //! | `varies` | All numbers in the output may differ, such as the ids of the brokers that lead. |
-//! | `machines` | The page needs three machines, which `tests/docs/machines/start.sh` provides. |
+//! | `machines` | The page needs three machines, which `tests/integration/docs/machines/start.sh` provides. |
 //! | `kubernetes` | The commands need Kubernetes, so only `make kubernetes` can run them. |
 //! | `container`, `installs` | The commands need Docker or install a program, and are not run. |
 //! | the name of a file | The reader saves the block in this file. |

@@ -1,0 +1,535 @@
+//! The registry of APIs: every API answers a valid request at every version that it serves.
+
+mod security;
+mod share;
+mod transactions;
+
+use bytes::{Buf, Bytes};
+use harness::client::{build, now_ms, produce, values_of};
+use ketcd::client::messages::{
+    AlterConfigsRequest, AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest,
+    ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, CreatePartitionsRequest,
+    CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest, DescribeAclsRequest,
+    DescribeClusterRequest, DescribeConfigsRequest, DescribeGroupsRequest, DescribeProducersRequest,
+    DescribeTopicPartitionsRequest, ElectLeadersRequest, FetchRequest, FindCoordinatorRequest,
+    HeartbeatRequest, IncrementalAlterConfigsRequest, InitProducerIdRequest, JoinGroupRequest,
+    LeaveGroupRequest, ListConfigResourcesRequest, ListGroupsRequest, ListPartitionReassignmentsRequest,
+    MetadataRequest, OffsetDeleteRequest, OffsetForLeaderEpochRequest, ProduceRequest, ResponseHeader,
+    SyncGroupRequest, UnregisterBrokerRequest, UpdateFeaturesRequest,
+};
+use ketcd::client::{BrokerConn, Decodable, HeaderVersion, Request};
+use ketcd::handlers::REGISTRY;
+use ketcd::protocol::apis;
+use ketcd::protocol::error::ErrorCode;
+use ketcd::protocol::messages::api_versions::ApiVersions;
+use ketcd::protocol::messages::classic_group::DeleteGroups;
+use ketcd::protocol::messages::list_offsets::ListOffsetsRequest;
+use ketcd::protocol::messages::log_dirs::DescribeLogDirsRequest;
+use ketcd::protocol::messages::offsets::{OffsetCommit, OffsetFetchRequest};
+use ketcd::protocol::records::BatchBuilder;
+use ketcd::types::TopicId;
+use uuid::Uuid;
+
+use crate::broker::fixture::{self, Topic, fresh_name, peer, topic};
+use crate::broker::sample::{self, Subject};
+use crate::broker::{wire};
+
+const UNKNOWN_MEMBER_ID: i16 = 25;
+const GROUP_ID_NOT_FOUND: i16 = 69;
+const LOG_DIR_NOT_FOUND: i16 = 57;
+const ELECTION_NOT_NEEDED: i16 = 84;
+const INVALID_UPDATE_VERSION: i16 = 95;
+const BROKER_ID_NOT_REGISTERED: i16 = 102;
+const MEMBER_ID_REQUIRED: i16 = 79;
+
+#[test]
+fn keys_are_unique_and_sorted_and_ranges_can_be_decoded() {
+    assert!(REGISTRY.is_sorted_by(|a, b| a.key < b.key));
+    for endpoint in REGISTRY {
+        let decodable = apis::api(endpoint.key).expect("a known api");
+        assert!(decodable.decodes(endpoint.min) && decodable.decodes(endpoint.max), "{}", endpoint.name);
+        assert!(endpoint.advertised_min <= endpoint.min && endpoint.min <= endpoint.max, "{}", endpoint.name);
+    }
+    let lowered: Vec<_> =
+        REGISTRY.iter().filter(|it| it.advertised_min != it.min).map(|it| it.name).collect();
+    assert_eq!(lowered, ["Produce"], "only Produce advertises versions that it does not serve");
+}
+
+/// A topic with three records of an idempotent producer, for a request of the API `key`.
+async fn subject(peer: &mut BrokerConn, key: i16) -> Subject {
+    let topic = topic(peer, "registry").await;
+    let now = now_ms();
+    let batch = build(BatchBuilder::new().producer(4711, 3, 0), &[(now, "a"), (now, "b"), (now, "c")]);
+    assert_eq!(produce(peer, &topic.name, 0, batch).await.error_code, 0);
+    let new_name = fresh_name("registry-new");
+    let old_name = fresh_name("registry-old");
+    if key == DeleteTopicsRequest::KEY {
+        assert_eq!(fixture::create_topic(peer, &old_name, 1, &[]).await.error_code, 0);
+    }
+    Subject { topic, new_name, old_name, changes: true }
+}
+
+/// Decodes a response and checks its header.
+pub fn body<R: Request>(version: i16, correlation_id: i32, mut answer: Bytes) -> R::Response {
+    let header = ResponseHeader::decode(&mut answer, R::Response::header_version(version)).unwrap();
+    assert_eq!(header.correlation_id, correlation_id);
+    let response = R::Response::decode(&mut answer, version).unwrap();
+    assert!(!answer.has_remaining(), "bytes after the response");
+    response
+}
+
+#[tokio::test]
+async fn every_api_answers_valid_request_at_every_version() {
+    fixture::groups_are_served(fixture::shared()).await;
+    crate::broker::transactions::are_served(&mut peer().await).await;
+    share::are_served(&mut peer().await).await;
+    let mut peer = peer().await;
+    let mut socket = wire::open(fixture::shared()).await;
+    for endpoint in REGISTRY {
+        for version in endpoint.min..=endpoint.max {
+            let subject = subject(&mut peer, endpoint.key).await;
+            let correlation_id = i32::from(endpoint.key) << 8 | i32::from(version);
+            let frame = sample::frame(endpoint.key, version, correlation_id, &subject);
+            let response = wire::exchange(&mut socket, &frame).await;
+            let wire::Outcome::Answered(response) = response else {
+                panic!("{} v{version}: the connection was closed", endpoint.name);
+            };
+            check(endpoint.key, version, correlation_id, response, &subject);
+        }
+    }
+}
+
+#[tokio::test]
+async fn every_api_returns_its_error_code_for_missing_topic_at_every_version() {
+    fixture::groups_are_served(fixture::shared()).await;
+    crate::broker::transactions::are_served(&mut peer().await).await;
+    share::are_served(&mut peer().await).await;
+    let nothing = Topic { name: "nothing-there".to_owned(), id: Uuid::from_u128(77) };
+    let mut socket = wire::open(fixture::shared()).await;
+    for endpoint in REGISTRY {
+        for version in endpoint.min..=endpoint.max {
+            let subject = Subject {
+                topic: nothing.clone(),
+                new_name: "not valid/".to_owned(),
+                old_name: "nothing-there".to_owned(),
+                changes: true,
+            };
+            // Metadata creates a missing topic if its name is valid.
+            let subject = if endpoint.key == 3 {
+                Subject { topic: Topic { name: "not valid/".to_owned(), id: Uuid::nil() }, ..subject }
+            } else {
+                subject
+            };
+            let frame = sample::frame(endpoint.key, version, 5, &subject);
+            let wire::Outcome::Answered(response) = wire::exchange(&mut socket, &frame).await else {
+                panic!("{} v{version}: the connection was closed", endpoint.name);
+            };
+            let code = error_code(endpoint.key, version, response);
+            let expected: &[i16] = match endpoint.key {
+                // These APIs report no error for a missing topic.
+                10 | 16 | 18 | 22 | 35 | 46 | 60 | 74 => &[0],
+                // OffsetFetch returns offset -1; ConsumerGroupHeartbeat accepts topics that do not exist yet.
+                8 | 9 if version >= 10 => &[100],
+                9 | 68 => &[0],
+                11 if version >= 4 => &[MEMBER_ID_REQUIRED],
+                11 => &[0],
+                12..=14 => &[UNKNOWN_MEMBER_ID],
+                15 if version < 6 => &[0],
+                15 | 42 | 47 | 69 => &[GROUP_ID_NOT_FOUND],
+                0 | 1 if version >= 13 => &[100],
+                3 | 19 => &[17],
+                17 | 30 | 31 | 36 | 38..=41 | 48..=51 => &[security::expected(endpoint.key)],
+                28 if version >= 6 => &[100],
+                24..=28 | 65 | 66 => &[transactions::expected(endpoint.key, false)],
+                76..=92 => &[share::expected(endpoint.key, false).code()],
+                29 => &[54],
+                34 => &[LOG_DIR_NOT_FOUND],
+                57 => &[INVALID_UPDATE_VERSION],
+                64 => &[BROKER_ID_NOT_REGISTERED],
+                _ => &[3],
+            };
+            assert!(expected.contains(&code), "{} v{version}: {code}", endpoint.name);
+        }
+    }
+}
+
+/// The first error code of the response to a request with one entry.
+pub fn error_code(key: i16, version: i16, response: Bytes) -> i16 {
+    let v = version;
+    match key {
+        0 => body::<ProduceRequest>(v, 5, response).responses[0].partition_responses[0].error_code,
+        1 => body::<FetchRequest>(v, 5, response).responses[0].partitions[0].error_code,
+        2 => body::<ListOffsetsRequest>(v, 5, response).topics[0].partitions[0].error.code(),
+        3 => body::<MetadataRequest>(v, 5, response).topics[0].error_code,
+        8 => body::<OffsetCommit>(v, 5, response).topics[0].partitions[0].error.code(),
+        9 if v < 8 => body::<OffsetFetchRequest>(v, 5, response).topics[0].partitions[0].error.code(),
+        9 => body::<OffsetFetchRequest>(v, 5, response).groups[0].topics[0].partitions[0].error.code(),
+        10 if v < 4 => body::<FindCoordinatorRequest>(v, 5, response).error_code,
+        10 => body::<FindCoordinatorRequest>(v, 5, response).coordinators[0].error_code,
+        11 => body::<JoinGroupRequest>(v, 5, response).error_code,
+        12 => body::<HeartbeatRequest>(v, 5, response).error_code,
+        13 if v < 3 => body::<LeaveGroupRequest>(v, 5, response).error_code,
+        13 => body::<LeaveGroupRequest>(v, 5, response).members[0].error_code,
+        14 => body::<SyncGroupRequest>(v, 5, response).error_code,
+        15 => body::<DescribeGroupsRequest>(v, 5, response).groups[0].error_code,
+        16 => body::<ListGroupsRequest>(v, 5, response).error_code,
+        18 => body::<ApiVersions>(v, 5, response).error.code(),
+        19 => body::<CreateTopicsRequest>(v, 5, response).topics[0].error_code,
+        20 => body::<DeleteTopicsRequest>(v, 5, response).responses[0].error_code,
+        21 => body::<DeleteRecordsRequest>(v, 5, response).topics[0].partitions[0].error_code,
+        22 => body::<InitProducerIdRequest>(v, 5, response).error_code,
+        23 => body::<OffsetForLeaderEpochRequest>(v, 5, response).topics[0].partitions[0].error_code,
+        17 | 30 | 31 | 36 | 38..=41 | 48..=51 => security::error_code(key, v, 5, response),
+        24..=28 | 65 | 66 => transactions::error_code(key, v, 5, response),
+        29 => body::<DescribeAclsRequest>(v, 5, response).error_code,
+        32 => body::<DescribeConfigsRequest>(v, 5, response).results[0].error_code,
+        33 => body::<AlterConfigsRequest>(v, 5, response).responses[0].error_code,
+        34 => body::<AlterReplicaLogDirsRequest>(v, 5, response).results[0].partitions[0].error_code,
+        35 => body::<DescribeLogDirsRequest>(v, 5, response).results[0].error.code(),
+        37 => body::<CreatePartitionsRequest>(v, 5, response).results[0].error_code,
+        42 => body::<DeleteGroups>(v, 5, response).results[0].error.code(),
+        43 => {
+            let response = body::<ElectLeadersRequest>(v, 5, response);
+            response.replica_election_results[0].partition_result[0].error_code
+        }
+        44 => body::<IncrementalAlterConfigsRequest>(v, 5, response).responses[0].error_code,
+        45 => {
+            body::<AlterPartitionReassignmentsRequest>(v, 5, response).responses[0].partitions[0].error_code
+        }
+        46 => body::<ListPartitionReassignmentsRequest>(v, 5, response).error_code,
+        47 => body::<OffsetDeleteRequest>(v, 5, response).error_code,
+        57 => body::<UpdateFeaturesRequest>(v, 5, response).error_code,
+        60 => body::<DescribeClusterRequest>(v, 5, response).error_code,
+        61 => body::<DescribeProducersRequest>(v, 5, response).topics[0].partitions[0].error_code,
+        64 => body::<UnregisterBrokerRequest>(v, 5, response).error_code,
+        68 => body::<ConsumerGroupHeartbeatRequest>(v, 5, response).error_code,
+        69 => body::<ConsumerGroupDescribeRequest>(v, 5, response).groups[0].error_code,
+        74 => body::<ListConfigResourcesRequest>(v, 5, response).error_code,
+        75 => body::<DescribeTopicPartitionsRequest>(v, 5, response).topics[0].error_code,
+        76..=92 => share::error(key, v, 5, response).code(),
+        other => panic!("no reader for api {other}"),
+    }
+}
+
+fn check(key: i16, v: i16, id: i32, response: Bytes, subject: &Subject) {
+    let name = subject.topic.name.as_str();
+    match key {
+        8..=16 | 42 | 47 | 68 | 69 => check_groups(key, v, id, response, subject),
+        76..=92 => assert_eq!(
+            share::error(key, v, id, response),
+            share::expected(key, true),
+            "api {key} v{v}"
+        ),
+        17 | 30 | 31 | 36 | 38..=41 | 48..=51 => {
+            let code = security::error_code(key, v, id, response);
+            assert_eq!(code, security::expected(key), "api {key} v{v}");
+        }
+        24..=28 | 65 | 66 => {
+            let code = transactions::error_code(key, v, id, response);
+            assert_eq!(code, transactions::expected(key, true), "api {key} v{v}");
+        }
+        0 => {
+            let response = body::<ProduceRequest>(v, id, response);
+            let topic = &response.responses[0];
+            if v >= 13 {
+                assert_eq!(topic.topic_id, subject.topic.id);
+            } else {
+                assert_eq!(topic.name.as_str(), name);
+            }
+            let partition = &topic.partition_responses[0];
+            assert_eq!((partition.error_code, partition.base_offset), (0, 3), "v{v}");
+            assert_eq!(partition.log_start_offset, if v >= 5 { 0 } else { -1 });
+        }
+        1 => check_fetch(v, &body::<FetchRequest>(v, id, response), subject),
+        2 => {
+            let response = body::<ListOffsetsRequest>(v, id, response);
+            assert_eq!(response.topics[0].name.as_str(), name);
+            let found = &response.topics[0].partitions[0];
+            assert_eq!((found.error, found.offset), (ErrorCode::None, 0));
+            assert!(found.timestamp > 1_600_000_000_000);
+            assert_eq!(found.leader_epoch, if v >= 4 { 0 } else { -1 });
+        }
+        3 => check_metadata(v, &body::<MetadataRequest>(v, id, response), subject),
+        18 => {
+            let response = body::<ApiVersions>(v, id, response);
+            assert_eq!((response.error.code(), response.apis.len()), (0, REGISTRY.len()));
+        }
+        19 => {
+            let response = body::<CreateTopicsRequest>(v, id, response);
+            let made = &response.topics[0];
+            assert_eq!((made.name.as_str(), made.error_code), (subject.new_name.as_str(), 0), "{made:?}");
+            assert_eq!(made.topic_id.is_nil(), v < 7);
+            if v >= 5 {
+                assert_eq!((made.num_partitions, made.replication_factor), (2, 1));
+                let configs = made.configs.as_ref().unwrap();
+                let retention = configs.iter().find(|it| it.name.as_str() == "retention.ms").unwrap();
+                assert_eq!((retention.value.as_deref(), retention.config_source), (Some("1000000"), 1));
+            }
+        }
+        20 => {
+            let response = body::<DeleteTopicsRequest>(v, id, response);
+            let deleted = &response.responses[0];
+            assert_eq!(
+                (deleted.name.as_ref().unwrap().as_str(), deleted.error_code),
+                (subject.old_name.as_str(), 0)
+            );
+            assert_eq!(deleted.topic_id.is_nil(), v < 6);
+        }
+        21 => {
+            let response = body::<DeleteRecordsRequest>(v, id, response);
+            let deleted = &response.topics[0].partitions[0];
+            assert_eq!((deleted.error_code, deleted.low_watermark), (0, 0));
+        }
+        22 => {
+            let response = body::<InitProducerIdRequest>(v, id, response);
+            assert_eq!((response.error_code, response.producer_epoch), (0, 0));
+            assert!(response.producer_id.0 >= 0);
+        }
+        23 => {
+            let response = body::<OffsetForLeaderEpochRequest>(v, id, response);
+            let end = &response.topics[0].partitions[0];
+            assert_eq!((end.error_code, end.leader_epoch, end.end_offset), (0, 0, 3));
+        }
+        29 => {
+            let response = body::<DescribeAclsRequest>(v, id, response);
+            assert_eq!(response.error_code, 54);
+            assert!(response.error_message.is_some() && response.resources.is_empty());
+        }
+        32 => check_configs(v, &body::<DescribeConfigsRequest>(v, id, response), subject),
+        33 => {
+            let response = body::<AlterConfigsRequest>(v, id, response);
+            let altered = &response.responses[0];
+            assert_eq!((altered.error_code, altered.resource_type), (0, 2), "{altered:?}");
+            assert_eq!(altered.resource_name.as_str(), name);
+        }
+        34 => {
+            let response = body::<AlterReplicaLogDirsRequest>(v, id, response);
+            let topic = &response.results[0];
+            assert_eq!(topic.topic_name.as_str(), name);
+            assert_eq!(topic.partitions[0].error_code, LOG_DIR_NOT_FOUND);
+        }
+        35 => {
+            let response = body::<DescribeLogDirsRequest>(v, id, response);
+            let directory = &response.results[0];
+            assert_eq!((response.error, directory.error), (ErrorCode::None, ErrorCode::None));
+            assert!(directory.path.as_str().starts_with('/'));
+            let (topic, logs) = &directory.topics[0];
+            assert_eq!(topic.as_str(), name);
+            assert!(logs[0].size_bytes > 61);
+            assert_eq!(directory.total_bytes > 0, v >= 4);
+        }
+        37 => {
+            let response = body::<CreatePartitionsRequest>(v, id, response);
+            assert_eq!((response.results[0].name.as_str(), response.results[0].error_code), (name, 0));
+        }
+        43 | 45 | 46 | 64 => check_replicas(key, v, id, response, name),
+        44 => {
+            let response = body::<IncrementalAlterConfigsRequest>(v, id, response);
+            assert_eq!(response.responses[0].error_code, 0, "{:?}", response.responses[0]);
+        }
+        57 => {
+            let response = body::<UpdateFeaturesRequest>(v, id, response);
+            assert_eq!(response.error_code, INVALID_UPDATE_VERSION);
+            assert!(response.error_message.is_some_and(|text| text.contains(name)));
+        }
+        60 => {
+            let response = body::<DescribeClusterRequest>(v, id, response);
+            assert_eq!((response.error_code, response.brokers.len()), (0, 1));
+            assert_eq!((response.brokers[0].broker_id.0, response.controller_id.0), (0, 0));
+            assert!(response.brokers[0].port > 0 && !response.cluster_id.is_empty());
+            assert!(response.cluster_authorized_operations > 0);
+        }
+        61 => {
+            let response = body::<DescribeProducersRequest>(v, id, response);
+            let producer = &response.topics[0].partitions[0].active_producers[0];
+            let reported = (producer.producer_id.0, producer.producer_epoch, producer.last_sequence);
+            assert_eq!(reported, (4711, 3, 2));
+            assert_eq!((producer.coordinator_epoch, producer.current_txn_start_offset), (-1, -1));
+        }
+        74 => {
+            let response = body::<ListConfigResourcesRequest>(v, id, response);
+            let has_topic = response.config_resources.iter().any(|it| it.resource_name.as_str() == name);
+            assert_eq!((response.error_code, has_topic), (0, v >= 1));
+        }
+        75 => {
+            let response = body::<DescribeTopicPartitionsRequest>(v, id, response);
+            let topic = &response.topics[0];
+            assert_eq!((topic.error_code, topic.topic_id), (0, subject.topic.id));
+            assert_eq!((topic.partitions[0].leader_id.0, topic.partitions[0].isr_nodes.len()), (0, 1));
+            assert!(response.next_cursor.is_none());
+        }
+        other => panic!("no check for the response of api {other}: add one"),
+    }
+}
+
+fn check_replicas(key: i16, v: i16, id: i32, response: Bytes, name: &str) {
+    match key {
+        43 => {
+            let response = body::<ElectLeadersRequest>(v, id, response);
+            let topic = &response.replica_election_results[0];
+            let partition = &topic.partition_result[0];
+            assert_eq!((response.error_code, topic.topic.as_str()), (0, name));
+            assert_eq!((partition.partition_id, partition.error_code), (0, ELECTION_NOT_NEEDED));
+            assert!(partition.error_message.is_some());
+        }
+        45 => {
+            let response = body::<AlterPartitionReassignmentsRequest>(v, id, response);
+            let topic = &response.responses[0];
+            assert_eq!((response.error_code, topic.name.as_str()), (0, name));
+            assert_eq!((topic.partitions[0].partition_index, topic.partitions[0].error_code), (0, 0));
+            assert_eq!(response.allow_replication_factor_change, v < 1);
+        }
+        46 => {
+            let response = body::<ListPartitionReassignmentsRequest>(v, id, response);
+            assert_eq!((response.error_code, response.topics.len()), (0, 0));
+        }
+        64 => {
+            let response = body::<UnregisterBrokerRequest>(v, id, response);
+            assert_eq!(response.error_code, BROKER_ID_NOT_REGISTERED);
+            assert!(response.error_message.is_some());
+        }
+        other => panic!("api {other} is not about replicas"),
+    }
+}
+
+/// OffsetCommit and OffsetFetch have topic ids instead of names since v10.
+fn check_topic(v: i16, name: &str, id: TopicId, subject: &Subject) {
+    if v >= 10 {
+        assert_eq!((name, id.uuid()), ("", subject.topic.id));
+    } else {
+        assert_eq!((name, id), (&*subject.topic.name, TopicId::ZERO));
+    }
+}
+
+fn check_groups(key: i16, v: i16, id: i32, response: Bytes, subject: &Subject) {
+    let name = subject.topic.name.as_str();
+    match key {
+        8 => {
+            let response = body::<OffsetCommit>(v, id, response);
+            check_topic(v, &response.topics[0].name, response.topics[0].id, subject);
+            assert_eq!(response.topics[0].partitions[0].error, ErrorCode::None);
+        }
+        9 if v < 8 => {
+            let response = body::<OffsetFetchRequest>(v, id, response);
+            let partition = &response.topics[0].partitions[0];
+            assert_eq!((response.error, &*response.topics[0].name), (ErrorCode::None, name));
+            assert_eq!((partition.error, partition.offset), (ErrorCode::None, -1));
+            assert_eq!(&*partition.metadata, "");
+        }
+        9 => {
+            let response = body::<OffsetFetchRequest>(v, id, response);
+            let group = &response.groups[0];
+            assert_eq!((group.error, &*group.group), (ErrorCode::None, name));
+            check_topic(v, &group.topics[0].name, group.topics[0].id, subject);
+            let partition = &group.topics[0].partitions[0];
+            assert_eq!((partition.offset, partition.leader_epoch), (-1, -1));
+        }
+        10 if v < 4 => {
+            let response = body::<FindCoordinatorRequest>(v, id, response);
+            assert_eq!((response.error_code, response.node_id.0), (0, 0));
+            assert!(response.port > 0);
+        }
+        10 => {
+            let response = body::<FindCoordinatorRequest>(v, id, response);
+            let found = &response.coordinators[0];
+            assert_eq!((found.error_code, found.node_id.0, found.key.as_str()), (0, 0, name));
+            assert!(found.port > 0);
+        }
+        11 if v < 4 => {
+            let response = body::<JoinGroupRequest>(v, id, response);
+            assert_eq!((response.error_code, response.generation_id), (0, 1));
+            assert_eq!(response.protocol_name.as_deref(), Some("range"));
+            assert!(response.member_id.starts_with("sample-"));
+            assert_eq!((&response.leader, response.members.len()), (&response.member_id, 1));
+            assert_eq!(response.members[0].metadata.as_ref(), b"m");
+        }
+        11 => {
+            let response = body::<JoinGroupRequest>(v, id, response);
+            assert_eq!((response.error_code, response.generation_id), (MEMBER_ID_REQUIRED, -1));
+            assert!(response.member_id.starts_with("sample-"));
+            assert_eq!(response.protocol_name.as_deref(), if v < 7 { Some("") } else { None });
+        }
+        12 => assert_eq!(body::<HeartbeatRequest>(v, id, response).error_code, UNKNOWN_MEMBER_ID),
+        13 => {
+            let response = body::<LeaveGroupRequest>(v, id, response);
+            let error = if v < 3 { response.error_code } else { response.members[0].error_code };
+            assert_eq!((error, response.error_code == 0), (UNKNOWN_MEMBER_ID, v >= 3));
+        }
+        14 => assert_eq!(body::<SyncGroupRequest>(v, id, response).error_code, UNKNOWN_MEMBER_ID),
+        15 => {
+            let response = body::<DescribeGroupsRequest>(v, id, response);
+            let group = &response.groups[0];
+            assert_eq!((group.group_id.as_str(), group.group_state.as_str()), (name, "Dead"));
+            assert_eq!(group.error_code, if v < 6 { 0 } else { GROUP_ID_NOT_FOUND });
+            assert_eq!(group.error_message.is_some(), v >= 6);
+            assert_eq!(group.authorized_operations > 0, (3..6).contains(&v));
+        }
+        16 => assert_eq!(body::<ListGroupsRequest>(v, id, response).error_code, 0),
+        42 => {
+            let response = body::<DeleteGroups>(v, id, response);
+            assert_eq!(response.results[0].message.is_some(), v >= 3);
+            assert_eq!(
+                (&*response.results[0].group, response.results[0].error.code()),
+                (name, GROUP_ID_NOT_FOUND)
+            );
+        }
+        47 => assert_eq!(body::<OffsetDeleteRequest>(v, id, response).error_code, GROUP_ID_NOT_FOUND),
+        68 => {
+            let response = body::<ConsumerGroupHeartbeatRequest>(v, id, response);
+            assert_eq!(response.error_code, 0, "{response:?}");
+            assert!(response.member_epoch > 0 && response.heartbeat_interval_ms > 0);
+            let member = response.member_id.unwrap();
+            assert_eq!(member.as_str() == "named-by-itself", v >= 1);
+            assert!(member.len() >= 15);
+        }
+        69 => {
+            let response = body::<ConsumerGroupDescribeRequest>(v, id, response);
+            let group = &response.groups[0];
+            assert_eq!((group.group_id.as_str(), group.error_code), (name, GROUP_ID_NOT_FOUND));
+            assert!(group.error_message.is_some());
+        }
+        other => panic!("api {other} is not about groups"),
+    }
+}
+
+fn check_fetch(v: i16, response: &<FetchRequest as Request>::Response, subject: &Subject) {
+    let topic = &response.responses[0];
+    if v >= 13 {
+        assert_eq!(topic.topic_id, subject.topic.id);
+    } else {
+        assert_eq!(topic.topic.as_str(), subject.topic.name);
+    }
+    let partition = &topic.partitions[0];
+    assert_eq!((response.error_code, partition.error_code), (0, 0));
+    assert_eq!((partition.high_watermark, partition.last_stable_offset), (3, 3));
+    assert_eq!(partition.log_start_offset, if v >= 5 { 0 } else { -1 });
+    assert_eq!(values_of(partition.records.as_ref()), ["a", "b", "c"]);
+}
+
+fn check_metadata(v: i16, response: &<MetadataRequest as Request>::Response, subject: &Subject) {
+    assert_eq!((response.brokers.len(), response.brokers[0].node_id.0), (1, 0));
+    assert!(response.brokers[0].port > 0);
+    assert_eq!(response.cluster_id.is_some(), v >= 2);
+    let topic = &response.topics[0];
+    assert_eq!((topic.name.as_ref().unwrap().as_str(), topic.error_code), (subject.topic.name.as_str(), 0));
+    assert_eq!(topic.topic_id == subject.topic.id, v >= 10);
+    assert_eq!(topic.topic_authorized_operations > 0, v >= 8);
+    assert_eq!(response.cluster_authorized_operations > 0, (8..=10).contains(&v));
+    let partition = &topic.partitions[0];
+    assert_eq!((partition.error_code, partition.leader_id.0), (0, 0));
+    assert_eq!(partition.leader_epoch, if v >= 7 { 0 } else { -1 });
+    assert_eq!((partition.replica_nodes.len(), partition.isr_nodes.len()), (1, 1));
+}
+
+fn check_configs(v: i16, response: &<DescribeConfigsRequest as Request>::Response, subject: &Subject) {
+    let topic = &response.results[0];
+    assert_eq!((topic.error_code, topic.resource_name.as_str()), (0, subject.topic.name.as_str()));
+    let segment = topic.configs.iter().find(|it| it.name.as_str() == "segment.bytes").unwrap();
+    assert_eq!(segment.value.as_deref(), Some("1073741824"));
+    assert_eq!(segment.config_type, if v >= 3 { 3 } else { 0 });
+    assert_eq!(segment.documentation.as_ref().is_some_and(|words| words.len() > 10), v >= 3);
+    assert!(!segment.synonyms.is_empty());
+    let broker = &response.results[1];
+    assert_eq!((broker.error_code, broker.configs.len()), (0, 1));
+    assert_eq!(broker.configs[0].name.as_str(), "num.partitions");
+}

@@ -1,0 +1,48 @@
+//! The expected responses to the requests of `sample::security`.
+
+use bytes::Bytes;
+use ketcd::client::messages::{
+    AlterClientQuotasRequest, AlterUserScramCredentialsRequest, CreateAclsRequest,
+    CreateDelegationTokenRequest, DeleteAclsRequest, DescribeClientQuotasRequest,
+    DescribeDelegationTokenRequest, DescribeUserScramCredentialsRequest, ExpireDelegationTokenRequest,
+    RenewDelegationTokenRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
+};
+
+use crate::broker::registry::body;
+
+const ILLEGAL_SASL_STATE: i16 = 34;
+const SECURITY_DISABLED: i16 = 54;
+const DELEGATION_TOKEN_REQUEST_NOT_ALLOWED: i16 = 64;
+const RESOURCE_NOT_FOUND: i16 = 91;
+
+/// The first error code of a response.
+pub fn error_code(key: i16, v: i16, id: i32, response: Bytes) -> i16 {
+    match key {
+        17 => body::<SaslHandshakeRequest>(v, id, response).error_code,
+        30 => body::<CreateAclsRequest>(v, id, response).results[0].error_code,
+        31 => body::<DeleteAclsRequest>(v, id, response).filter_results[0].error_code,
+        36 => body::<SaslAuthenticateRequest>(v, id, response).error_code,
+        38 => body::<CreateDelegationTokenRequest>(v, id, response).error_code,
+        39 => body::<RenewDelegationTokenRequest>(v, id, response).error_code,
+        40 => body::<ExpireDelegationTokenRequest>(v, id, response).error_code,
+        41 => body::<DescribeDelegationTokenRequest>(v, id, response).error_code,
+        48 => body::<DescribeClientQuotasRequest>(v, id, response).error_code,
+        49 => body::<AlterClientQuotasRequest>(v, id, response).entries[0].error_code,
+        50 => {
+            let response = body::<DescribeUserScramCredentialsRequest>(v, id, response);
+            response.results.first().map_or(response.error_code, |result| result.error_code)
+        }
+        _ => body::<AlterUserScramCredentialsRequest>(v, id, response).results[0].error_code,
+    }
+}
+
+/// The error code that a sample request gets on a broker without SASL and without an authorizer.
+pub const fn expected(key: i16) -> i16 {
+    match key {
+        17 | 36 => ILLEGAL_SASL_STATE,
+        30 | 31 => SECURITY_DISABLED,
+        38..=41 => DELEGATION_TOKEN_REQUEST_NOT_ALLOWED,
+        50 => RESOURCE_NOT_FOUND,
+        _ => 0,
+    }
+}
