@@ -8,7 +8,7 @@ use tempfile::TempDir;
 
 /// A target fails while a file of its name is in `target/`.
 const MAKEFILE: &str = "\
-first second third lint deny actionlint:
+first second third lint deny actionlint lint-scripts:
 \t@echo ran $@$(CELLS)$(KETCD_CHAOS_KILLS); test ! -e target/$@
 edit:
 \t@echo ran $@; touch source
@@ -95,7 +95,7 @@ fn release_check_ignores_variables_that_shorten_a_part() {
 fn tests_and_lints_both_run_to_their_end_and_either_fails_the_whole() {
     let checkout = Checkout::new();
     let check = "beside-lints.sh make first";
-    let all = "first lint deny actionlint";
+    let all = "first lint deny actionlint lint-scripts";
     assert_eq!(checkout.ok(check), all);
 
     checkout.ok("touch target/first");
@@ -103,4 +103,38 @@ fn tests_and_lints_both_run_to_their_end_and_either_fails_the_whole() {
 
     checkout.ok("mv target/first target/lint");
     assert_eq!(checkout.fails(check, "FAILED: lints:"), all);
+}
+
+/// These tests install the linters.
+mod long {
+    use super::*;
+
+    /// Writes one untracked file into a new checkout, and returns the verdict of `make lint-scripts`.
+    fn lint(path: &str, text: &str) -> Result<(), String> {
+        let checkout = Checkout::new();
+        let file = checkout.0.path().join(path);
+        fs::create_dir_all(file.parent().unwrap()).unwrap();
+        fs::write(file, text).unwrap();
+
+        let mut script = process::command(repository("tests/setup/lint-scripts.sh"));
+        let output = script.current_dir(&checkout.0).output().unwrap();
+        if output.status.success() {
+            return Ok(());
+        }
+
+        Err(String::from_utf8_lossy(&output.stderr).lines().last().unwrap().to_owned())
+    }
+
+    #[test]
+    fn new_scripts_must_pass_their_linters() {
+        let failed = |linter: &str| Err(format!("FAILED: {linter}"));
+        let untyped = "def twice(number):\n    return 2 * number\n";
+
+        assert_eq!(lint("deploy/start", "#!/bin/sh\nrm \"$1\"\n"), Ok(()));
+        assert_eq!(lint("deploy/start", "#!/bin/sh\nrm $1\n"), failed("shellcheck"));
+        assert_eq!(lint("tests/client.py", "import os\n"), failed("ruff"));
+        assert_eq!(lint("tests/client.py", untyped), Ok(()));
+        assert_eq!(lint("benches/load.py", untyped), failed("mypy:benches/load.py"));
+        assert_eq!(lint("benches/failover/acks.py", untyped), Ok(()), "the list exempts this script");
+    }
 }

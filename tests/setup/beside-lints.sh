@@ -6,7 +6,7 @@ set -euo pipefail
 log=$(mktemp)
 # With job control the lints get a process group, which can be ended as a whole: Ctrl-C does not reach them.
 set -m
-nice make --keep-going lint deny actionlint </dev/null >"$log" 2>&1 &
+nice make --keep-going lint deny actionlint lint-scripts </dev/null >"$log" 2>&1 &
 lints=$!
 set +m
 trap 'rm -f "$log"; kill -- -$lints 2>/dev/null || true' EXIT
