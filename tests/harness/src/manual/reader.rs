@@ -43,7 +43,7 @@ pub fn copy_of_repository() -> tempfile::TempDir {
     let release = folder.path().join("target/release");
     fs::create_dir_all(&release).unwrap();
     std::os::unix::fs::symlink(program::path(), release.join("ketcd")).unwrap();
-    for name in ["Makefile", "config", "deploy", "tests"] {
+    for name in ["Makefile", "benches", "config", "deploy", "tests"] {
         std::os::unix::fs::symlink(repository(name), folder.path().join(name)).unwrap();
     }
     folder
