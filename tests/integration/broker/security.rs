@@ -22,6 +22,7 @@ use ketcd::client::messages::{
 };
 use ketcd::client::{BrokerConn, ClientError, encode_frame};
 use ketcd::handlers::REGISTRY;
+use ketcd::protocol::apis;
 use ketcd::protocol::error::ErrorCode;
 use ketcd::protocol::messages::log_dirs::DescribeLogDirsRequest;
 use ketcd::protocol::messages::offsets::OffsetFetchRequest;
@@ -524,23 +525,27 @@ async fn every_api_refuses_client_without_rights_at_every_version() {
 
 /// The error code of a refused request; `None` for lists that are empty instead.
 fn refusal(key: i16, v: i16, response: Bytes) -> Option<i16> {
-    Some(match key {
-        9 if v < 2 => body::<OffsetFetchRequest>(v, 5, response).topics[0].partitions[0].error.code(),
-        9 if v < 8 => body::<OffsetFetchRequest>(v, 5, response).error.code(),
-        9 => body::<OffsetFetchRequest>(v, 5, response).groups[0].error.code(),
-        13 => body::<LeaveGroupRequest>(v, 5, response).error_code,
-        16 | 66 => {
+    Some(match apis::name(key) {
+        "OffsetFetch" if v < 2 => {
+            body::<OffsetFetchRequest>(v, 5, response).topics[0].partitions[0].error.code()
+        }
+        "OffsetFetch" if v < 8 => body::<OffsetFetchRequest>(v, 5, response).error.code(),
+        "OffsetFetch" => body::<OffsetFetchRequest>(v, 5, response).groups[0].error.code(),
+        "LeaveGroup" => body::<LeaveGroupRequest>(v, 5, response).error_code,
+        "ListGroups" | "ListTransactions" => {
             assert_eq!(error_code(key, v, response), 0);
             return None;
         }
-        24 if v >= 4 => body::<AddPartitionsToTxnRequest>(v, 5, response).error_code,
-        35 => {
+        "AddPartitionsToTxn" if v >= 4 => body::<AddPartitionsToTxnRequest>(v, 5, response).error_code,
+        "DescribeLogDirs" => {
             let response = body::<DescribeLogDirsRequest>(v, 5, response);
             assert!(response.results.is_empty());
             return (v >= 3).then_some(response.error.code());
         }
-        45 => body::<AlterPartitionReassignmentsRequest>(v, 5, response).error_code,
-        47 => body::<OffsetDeleteRequest>(v, 5, response).error_code,
+        "AlterPartitionReassignments" => {
+            body::<AlterPartitionReassignmentsRequest>(v, 5, response).error_code
+        }
+        "OffsetDelete" => body::<OffsetDeleteRequest>(v, 5, response).error_code,
         _ => error_code(key, v, response),
     })
 }

@@ -32,7 +32,7 @@ use uuid::Uuid;
 
 use crate::broker::fixture::{self, Topic, fresh_name, peer, topic};
 use crate::broker::sample::{self, Subject};
-use crate::broker::{wire};
+use crate::broker::wire;
 
 const UNKNOWN_MEMBER_ID: i16 = 25;
 const GROUP_ID_NOT_FOUND: i16 = 69;
@@ -115,7 +115,7 @@ async fn every_api_returns_its_error_code_for_missing_topic_at_every_version() {
                 changes: true,
             };
             // Metadata creates a missing topic if its name is valid.
-            let subject = if endpoint.key == 3 {
+            let subject = if apis::name(endpoint.key) == "Metadata" {
                 Subject { topic: Topic { name: "not valid/".to_owned(), id: Uuid::nil() }, ..subject }
             } else {
                 subject
@@ -125,27 +125,38 @@ async fn every_api_returns_its_error_code_for_missing_topic_at_every_version() {
                 panic!("{} v{version}: the connection was closed", endpoint.name);
             };
             let code = error_code(endpoint.key, version, response);
-            let expected: &[i16] = match endpoint.key {
+            let expected: &[i16] = match apis::name(endpoint.key) {
                 // These APIs report no error for a missing topic.
-                10 | 16 | 18 | 22 | 35 | 46 | 60 | 74 => &[0],
+                "FindCoordinator"
+                | "ListGroups"
+                | "ApiVersions"
+                | "InitProducerId"
+                | "DescribeLogDirs"
+                | "ListPartitionReassignments"
+                | "DescribeCluster"
+                | "ListConfigResources" => &[0],
                 // OffsetFetch returns offset -1; ConsumerGroupHeartbeat accepts topics that do not exist yet.
-                8 | 9 if version >= 10 => &[100],
-                9 | 68 => &[0],
-                11 if version >= 4 => &[MEMBER_ID_REQUIRED],
-                11 => &[0],
-                12..=14 => &[UNKNOWN_MEMBER_ID],
-                15 if version < 6 => &[0],
-                15 | 42 | 47 | 69 => &[GROUP_ID_NOT_FOUND],
-                0 | 1 if version >= 13 => &[100],
-                3 | 19 => &[17],
-                17 | 30 | 31 | 36 | 38..=41 | 48..=51 => &[security::expected(endpoint.key)],
-                28 if version >= 6 => &[100],
-                24..=28 | 65 | 66 => &[transactions::expected(endpoint.key, false)],
-                76..=92 => &[share::expected(endpoint.key, false).code()],
-                29 => &[54],
-                34 => &[LOG_DIR_NOT_FOUND],
-                57 => &[INVALID_UPDATE_VERSION],
-                64 => &[BROKER_ID_NOT_REGISTERED],
+                "OffsetCommit" | "OffsetFetch" if version >= 10 => &[100],
+                "OffsetFetch" | "ConsumerGroupHeartbeat" => &[0],
+                "JoinGroup" if version >= 4 => &[MEMBER_ID_REQUIRED],
+                "JoinGroup" => &[0],
+                "Heartbeat" | "LeaveGroup" | "SyncGroup" => &[UNKNOWN_MEMBER_ID],
+                "DescribeGroups" if version < 6 => &[0],
+                "DescribeGroups" | "DeleteGroups" | "OffsetDelete" | "ConsumerGroupDescribe" => {
+                    &[GROUP_ID_NOT_FOUND]
+                }
+                "Produce" | "Fetch" if version >= 13 => &[100],
+                "Metadata" | "CreateTopics" => &[17],
+                api if sample::security::APIS.contains(&api) => &[security::expected(endpoint.key)],
+                "TxnOffsetCommit" if version >= 6 => &[100],
+                api if sample::transactions::APIS.contains(&api) => {
+                    &[transactions::expected(endpoint.key, false)]
+                }
+                api if sample::share::APIS.contains(&api) => &[share::expected(endpoint.key, false).code()],
+                "DescribeAcls" => &[54],
+                "AlterReplicaLogDirs" => &[LOG_DIR_NOT_FOUND],
+                "UpdateFeatures" => &[INVALID_UPDATE_VERSION],
+                "UnregisterBroker" => &[BROKER_ID_NOT_REGISTERED],
                 _ => &[3],
             };
             assert!(expected.contains(&code), "{} v{version}: {code}", endpoint.name);
@@ -156,79 +167,103 @@ async fn every_api_returns_its_error_code_for_missing_topic_at_every_version() {
 /// The first error code of the response to a request with one entry.
 pub fn error_code(key: i16, version: i16, response: Bytes) -> i16 {
     let v = version;
-    match key {
-        0 => body::<ProduceRequest>(v, 5, response).responses[0].partition_responses[0].error_code,
-        1 => body::<FetchRequest>(v, 5, response).responses[0].partitions[0].error_code,
-        2 => body::<ListOffsetsRequest>(v, 5, response).topics[0].partitions[0].error.code(),
-        3 => body::<MetadataRequest>(v, 5, response).topics[0].error_code,
-        8 => body::<OffsetCommit>(v, 5, response).topics[0].partitions[0].error.code(),
-        9 if v < 8 => body::<OffsetFetchRequest>(v, 5, response).topics[0].partitions[0].error.code(),
-        9 => body::<OffsetFetchRequest>(v, 5, response).groups[0].topics[0].partitions[0].error.code(),
-        10 if v < 4 => body::<FindCoordinatorRequest>(v, 5, response).error_code,
-        10 => body::<FindCoordinatorRequest>(v, 5, response).coordinators[0].error_code,
-        11 => body::<JoinGroupRequest>(v, 5, response).error_code,
-        12 => body::<HeartbeatRequest>(v, 5, response).error_code,
-        13 if v < 3 => body::<LeaveGroupRequest>(v, 5, response).error_code,
-        13 => body::<LeaveGroupRequest>(v, 5, response).members[0].error_code,
-        14 => body::<SyncGroupRequest>(v, 5, response).error_code,
-        15 => body::<DescribeGroupsRequest>(v, 5, response).groups[0].error_code,
-        16 => body::<ListGroupsRequest>(v, 5, response).error_code,
-        18 => body::<ApiVersions>(v, 5, response).error.code(),
-        19 => body::<CreateTopicsRequest>(v, 5, response).topics[0].error_code,
-        20 => body::<DeleteTopicsRequest>(v, 5, response).responses[0].error_code,
-        21 => body::<DeleteRecordsRequest>(v, 5, response).topics[0].partitions[0].error_code,
-        22 => body::<InitProducerIdRequest>(v, 5, response).error_code,
-        23 => body::<OffsetForLeaderEpochRequest>(v, 5, response).topics[0].partitions[0].error_code,
-        17 | 30 | 31 | 36 | 38..=41 | 48..=51 => security::error_code(key, v, 5, response),
-        24..=28 | 65 | 66 => transactions::error_code(key, v, 5, response),
-        29 => body::<DescribeAclsRequest>(v, 5, response).error_code,
-        32 => body::<DescribeConfigsRequest>(v, 5, response).results[0].error_code,
-        33 => body::<AlterConfigsRequest>(v, 5, response).responses[0].error_code,
-        34 => body::<AlterReplicaLogDirsRequest>(v, 5, response).results[0].partitions[0].error_code,
-        35 => body::<DescribeLogDirsRequest>(v, 5, response).results[0].error.code(),
-        37 => body::<CreatePartitionsRequest>(v, 5, response).results[0].error_code,
-        42 => body::<DeleteGroups>(v, 5, response).results[0].error.code(),
-        43 => {
+    match apis::name(key) {
+        "Produce" => body::<ProduceRequest>(v, 5, response).responses[0].partition_responses[0].error_code,
+        "Fetch" => body::<FetchRequest>(v, 5, response).responses[0].partitions[0].error_code,
+        "ListOffsets" => body::<ListOffsetsRequest>(v, 5, response).topics[0].partitions[0].error.code(),
+        "Metadata" => body::<MetadataRequest>(v, 5, response).topics[0].error_code,
+        "OffsetCommit" => body::<OffsetCommit>(v, 5, response).topics[0].partitions[0].error.code(),
+        "OffsetFetch" if v < 8 => {
+            body::<OffsetFetchRequest>(v, 5, response).topics[0].partitions[0].error.code()
+        }
+        "OffsetFetch" => {
+            body::<OffsetFetchRequest>(v, 5, response).groups[0].topics[0].partitions[0].error.code()
+        }
+        "FindCoordinator" if v < 4 => body::<FindCoordinatorRequest>(v, 5, response).error_code,
+        "FindCoordinator" => body::<FindCoordinatorRequest>(v, 5, response).coordinators[0].error_code,
+        "JoinGroup" => body::<JoinGroupRequest>(v, 5, response).error_code,
+        "Heartbeat" => body::<HeartbeatRequest>(v, 5, response).error_code,
+        "LeaveGroup" if v < 3 => body::<LeaveGroupRequest>(v, 5, response).error_code,
+        "LeaveGroup" => body::<LeaveGroupRequest>(v, 5, response).members[0].error_code,
+        "SyncGroup" => body::<SyncGroupRequest>(v, 5, response).error_code,
+        "DescribeGroups" => body::<DescribeGroupsRequest>(v, 5, response).groups[0].error_code,
+        "ListGroups" => body::<ListGroupsRequest>(v, 5, response).error_code,
+        "ApiVersions" => body::<ApiVersions>(v, 5, response).error.code(),
+        "CreateTopics" => body::<CreateTopicsRequest>(v, 5, response).topics[0].error_code,
+        "DeleteTopics" => body::<DeleteTopicsRequest>(v, 5, response).responses[0].error_code,
+        "DeleteRecords" => body::<DeleteRecordsRequest>(v, 5, response).topics[0].partitions[0].error_code,
+        "InitProducerId" => body::<InitProducerIdRequest>(v, 5, response).error_code,
+        "OffsetForLeaderEpoch" => {
+            body::<OffsetForLeaderEpochRequest>(v, 5, response).topics[0].partitions[0].error_code
+        }
+        api if sample::security::APIS.contains(&api) => security::error_code(key, v, 5, response),
+        api if sample::transactions::APIS.contains(&api) => transactions::error_code(key, v, 5, response),
+        "DescribeAcls" => body::<DescribeAclsRequest>(v, 5, response).error_code,
+        "DescribeConfigs" => body::<DescribeConfigsRequest>(v, 5, response).results[0].error_code,
+        "AlterConfigs" => body::<AlterConfigsRequest>(v, 5, response).responses[0].error_code,
+        "AlterReplicaLogDirs" => {
+            body::<AlterReplicaLogDirsRequest>(v, 5, response).results[0].partitions[0].error_code
+        }
+        "DescribeLogDirs" => body::<DescribeLogDirsRequest>(v, 5, response).results[0].error.code(),
+        "CreatePartitions" => body::<CreatePartitionsRequest>(v, 5, response).results[0].error_code,
+        "DeleteGroups" => body::<DeleteGroups>(v, 5, response).results[0].error.code(),
+        "ElectLeaders" => {
             let response = body::<ElectLeadersRequest>(v, 5, response);
             response.replica_election_results[0].partition_result[0].error_code
         }
-        44 => body::<IncrementalAlterConfigsRequest>(v, 5, response).responses[0].error_code,
-        45 => {
+        "IncrementalAlterConfigs" => {
+            body::<IncrementalAlterConfigsRequest>(v, 5, response).responses[0].error_code
+        }
+        "AlterPartitionReassignments" => {
             body::<AlterPartitionReassignmentsRequest>(v, 5, response).responses[0].partitions[0].error_code
         }
-        46 => body::<ListPartitionReassignmentsRequest>(v, 5, response).error_code,
-        47 => body::<OffsetDeleteRequest>(v, 5, response).error_code,
-        57 => body::<UpdateFeaturesRequest>(v, 5, response).error_code,
-        60 => body::<DescribeClusterRequest>(v, 5, response).error_code,
-        61 => body::<DescribeProducersRequest>(v, 5, response).topics[0].partitions[0].error_code,
-        64 => body::<UnregisterBrokerRequest>(v, 5, response).error_code,
-        68 => body::<ConsumerGroupHeartbeatRequest>(v, 5, response).error_code,
-        69 => body::<ConsumerGroupDescribeRequest>(v, 5, response).groups[0].error_code,
-        74 => body::<ListConfigResourcesRequest>(v, 5, response).error_code,
-        75 => body::<DescribeTopicPartitionsRequest>(v, 5, response).topics[0].error_code,
-        76..=92 => share::error(key, v, 5, response).code(),
+        "ListPartitionReassignments" => body::<ListPartitionReassignmentsRequest>(v, 5, response).error_code,
+        "OffsetDelete" => body::<OffsetDeleteRequest>(v, 5, response).error_code,
+        "UpdateFeatures" => body::<UpdateFeaturesRequest>(v, 5, response).error_code,
+        "DescribeCluster" => body::<DescribeClusterRequest>(v, 5, response).error_code,
+        "DescribeProducers" => {
+            body::<DescribeProducersRequest>(v, 5, response).topics[0].partitions[0].error_code
+        }
+        "UnregisterBroker" => body::<UnregisterBrokerRequest>(v, 5, response).error_code,
+        "ConsumerGroupHeartbeat" => body::<ConsumerGroupHeartbeatRequest>(v, 5, response).error_code,
+        "ConsumerGroupDescribe" => body::<ConsumerGroupDescribeRequest>(v, 5, response).groups[0].error_code,
+        "ListConfigResources" => body::<ListConfigResourcesRequest>(v, 5, response).error_code,
+        "DescribeTopicPartitions" => {
+            body::<DescribeTopicPartitionsRequest>(v, 5, response).topics[0].error_code
+        }
+        api if sample::share::APIS.contains(&api) => share::error(key, v, 5, response).code(),
         other => panic!("no reader for api {other}"),
     }
 }
 
 fn check(key: i16, v: i16, id: i32, response: Bytes, subject: &Subject) {
     let name = subject.topic.name.as_str();
-    match key {
-        8..=16 | 42 | 47 | 68 | 69 => check_groups(key, v, id, response, subject),
-        76..=92 => assert_eq!(
-            share::error(key, v, id, response),
-            share::expected(key, true),
-            "api {key} v{v}"
-        ),
-        17 | 30 | 31 | 36 | 38..=41 | 48..=51 => {
+    match apis::name(key) {
+        "OffsetCommit"
+        | "OffsetFetch"
+        | "FindCoordinator"
+        | "JoinGroup"
+        | "Heartbeat"
+        | "LeaveGroup"
+        | "SyncGroup"
+        | "DescribeGroups"
+        | "ListGroups"
+        | "DeleteGroups"
+        | "OffsetDelete"
+        | "ConsumerGroupHeartbeat"
+        | "ConsumerGroupDescribe" => check_groups(key, v, id, response, subject),
+        api if sample::share::APIS.contains(&api) => {
+            assert_eq!(share::error(key, v, id, response), share::expected(key, true), "api {key} v{v}")
+        }
+        api if sample::security::APIS.contains(&api) => {
             let code = security::error_code(key, v, id, response);
             assert_eq!(code, security::expected(key), "api {key} v{v}");
         }
-        24..=28 | 65 | 66 => {
+        api if sample::transactions::APIS.contains(&api) => {
             let code = transactions::error_code(key, v, id, response);
             assert_eq!(code, transactions::expected(key, true), "api {key} v{v}");
         }
-        0 => {
+        "Produce" => {
             let response = body::<ProduceRequest>(v, id, response);
             let topic = &response.responses[0];
             if v >= 13 {
@@ -240,8 +275,8 @@ fn check(key: i16, v: i16, id: i32, response: Bytes, subject: &Subject) {
             assert_eq!((partition.error_code, partition.base_offset), (0, 3), "v{v}");
             assert_eq!(partition.log_start_offset, if v >= 5 { 0 } else { -1 });
         }
-        1 => check_fetch(v, &body::<FetchRequest>(v, id, response), subject),
-        2 => {
+        "Fetch" => check_fetch(v, &body::<FetchRequest>(v, id, response), subject),
+        "ListOffsets" => {
             let response = body::<ListOffsetsRequest>(v, id, response);
             assert_eq!(response.topics[0].name.as_str(), name);
             let found = &response.topics[0].partitions[0];
@@ -249,12 +284,12 @@ fn check(key: i16, v: i16, id: i32, response: Bytes, subject: &Subject) {
             assert!(found.timestamp > 1_600_000_000_000);
             assert_eq!(found.leader_epoch, if v >= 4 { 0 } else { -1 });
         }
-        3 => check_metadata(v, &body::<MetadataRequest>(v, id, response), subject),
-        18 => {
+        "Metadata" => check_metadata(v, &body::<MetadataRequest>(v, id, response), subject),
+        "ApiVersions" => {
             let response = body::<ApiVersions>(v, id, response);
             assert_eq!((response.error.code(), response.apis.len()), (0, REGISTRY.len()));
         }
-        19 => {
+        "CreateTopics" => {
             let response = body::<CreateTopicsRequest>(v, id, response);
             let made = &response.topics[0];
             assert_eq!((made.name.as_str(), made.error_code), (subject.new_name.as_str(), 0), "{made:?}");
@@ -266,7 +301,7 @@ fn check(key: i16, v: i16, id: i32, response: Bytes, subject: &Subject) {
                 assert_eq!((retention.value.as_deref(), retention.config_source), (Some("1000000"), 1));
             }
         }
-        20 => {
+        "DeleteTopics" => {
             let response = body::<DeleteTopicsRequest>(v, id, response);
             let deleted = &response.responses[0];
             assert_eq!(
@@ -275,40 +310,40 @@ fn check(key: i16, v: i16, id: i32, response: Bytes, subject: &Subject) {
             );
             assert_eq!(deleted.topic_id.is_nil(), v < 6);
         }
-        21 => {
+        "DeleteRecords" => {
             let response = body::<DeleteRecordsRequest>(v, id, response);
             let deleted = &response.topics[0].partitions[0];
             assert_eq!((deleted.error_code, deleted.low_watermark), (0, 0));
         }
-        22 => {
+        "InitProducerId" => {
             let response = body::<InitProducerIdRequest>(v, id, response);
             assert_eq!((response.error_code, response.producer_epoch), (0, 0));
             assert!(response.producer_id.0 >= 0);
         }
-        23 => {
+        "OffsetForLeaderEpoch" => {
             let response = body::<OffsetForLeaderEpochRequest>(v, id, response);
             let end = &response.topics[0].partitions[0];
             assert_eq!((end.error_code, end.leader_epoch, end.end_offset), (0, 0, 3));
         }
-        29 => {
+        "DescribeAcls" => {
             let response = body::<DescribeAclsRequest>(v, id, response);
             assert_eq!(response.error_code, 54);
             assert!(response.error_message.is_some() && response.resources.is_empty());
         }
-        32 => check_configs(v, &body::<DescribeConfigsRequest>(v, id, response), subject),
-        33 => {
+        "DescribeConfigs" => check_configs(v, &body::<DescribeConfigsRequest>(v, id, response), subject),
+        "AlterConfigs" => {
             let response = body::<AlterConfigsRequest>(v, id, response);
             let altered = &response.responses[0];
             assert_eq!((altered.error_code, altered.resource_type), (0, 2), "{altered:?}");
             assert_eq!(altered.resource_name.as_str(), name);
         }
-        34 => {
+        "AlterReplicaLogDirs" => {
             let response = body::<AlterReplicaLogDirsRequest>(v, id, response);
             let topic = &response.results[0];
             assert_eq!(topic.topic_name.as_str(), name);
             assert_eq!(topic.partitions[0].error_code, LOG_DIR_NOT_FOUND);
         }
-        35 => {
+        "DescribeLogDirs" => {
             let response = body::<DescribeLogDirsRequest>(v, id, response);
             let directory = &response.results[0];
             assert_eq!((response.error, directory.error), (ErrorCode::None, ErrorCode::None));
@@ -318,40 +353,43 @@ fn check(key: i16, v: i16, id: i32, response: Bytes, subject: &Subject) {
             assert!(logs[0].size_bytes > 61);
             assert_eq!(directory.total_bytes > 0, v >= 4);
         }
-        37 => {
+        "CreatePartitions" => {
             let response = body::<CreatePartitionsRequest>(v, id, response);
             assert_eq!((response.results[0].name.as_str(), response.results[0].error_code), (name, 0));
         }
-        43 | 45 | 46 | 64 => check_replicas(key, v, id, response, name),
-        44 => {
+        "ElectLeaders"
+        | "AlterPartitionReassignments"
+        | "ListPartitionReassignments"
+        | "UnregisterBroker" => check_replicas(key, v, id, response, name),
+        "IncrementalAlterConfigs" => {
             let response = body::<IncrementalAlterConfigsRequest>(v, id, response);
             assert_eq!(response.responses[0].error_code, 0, "{:?}", response.responses[0]);
         }
-        57 => {
+        "UpdateFeatures" => {
             let response = body::<UpdateFeaturesRequest>(v, id, response);
             assert_eq!(response.error_code, INVALID_UPDATE_VERSION);
             assert!(response.error_message.is_some_and(|text| text.contains(name)));
         }
-        60 => {
+        "DescribeCluster" => {
             let response = body::<DescribeClusterRequest>(v, id, response);
             assert_eq!((response.error_code, response.brokers.len()), (0, 1));
             assert_eq!((response.brokers[0].broker_id.0, response.controller_id.0), (0, 0));
             assert!(response.brokers[0].port > 0 && !response.cluster_id.is_empty());
             assert!(response.cluster_authorized_operations > 0);
         }
-        61 => {
+        "DescribeProducers" => {
             let response = body::<DescribeProducersRequest>(v, id, response);
             let producer = &response.topics[0].partitions[0].active_producers[0];
             let reported = (producer.producer_id.0, producer.producer_epoch, producer.last_sequence);
             assert_eq!(reported, (4711, 3, 2));
             assert_eq!((producer.coordinator_epoch, producer.current_txn_start_offset), (-1, -1));
         }
-        74 => {
+        "ListConfigResources" => {
             let response = body::<ListConfigResourcesRequest>(v, id, response);
             let has_topic = response.config_resources.iter().any(|it| it.resource_name.as_str() == name);
             assert_eq!((response.error_code, has_topic), (0, v >= 1));
         }
-        75 => {
+        "DescribeTopicPartitions" => {
             let response = body::<DescribeTopicPartitionsRequest>(v, id, response);
             let topic = &response.topics[0];
             assert_eq!((topic.error_code, topic.topic_id), (0, subject.topic.id));
@@ -363,8 +401,8 @@ fn check(key: i16, v: i16, id: i32, response: Bytes, subject: &Subject) {
 }
 
 fn check_replicas(key: i16, v: i16, id: i32, response: Bytes, name: &str) {
-    match key {
-        43 => {
+    match apis::name(key) {
+        "ElectLeaders" => {
             let response = body::<ElectLeadersRequest>(v, id, response);
             let topic = &response.replica_election_results[0];
             let partition = &topic.partition_result[0];
@@ -372,18 +410,18 @@ fn check_replicas(key: i16, v: i16, id: i32, response: Bytes, name: &str) {
             assert_eq!((partition.partition_id, partition.error_code), (0, ELECTION_NOT_NEEDED));
             assert!(partition.error_message.is_some());
         }
-        45 => {
+        "AlterPartitionReassignments" => {
             let response = body::<AlterPartitionReassignmentsRequest>(v, id, response);
             let topic = &response.responses[0];
             assert_eq!((response.error_code, topic.name.as_str()), (0, name));
             assert_eq!((topic.partitions[0].partition_index, topic.partitions[0].error_code), (0, 0));
             assert_eq!(response.allow_replication_factor_change, v < 1);
         }
-        46 => {
+        "ListPartitionReassignments" => {
             let response = body::<ListPartitionReassignmentsRequest>(v, id, response);
             assert_eq!((response.error_code, response.topics.len()), (0, 0));
         }
-        64 => {
+        "UnregisterBroker" => {
             let response = body::<UnregisterBrokerRequest>(v, id, response);
             assert_eq!(response.error_code, BROKER_ID_NOT_REGISTERED);
             assert!(response.error_message.is_some());
@@ -403,20 +441,20 @@ fn check_topic(v: i16, name: &str, id: TopicId, subject: &Subject) {
 
 fn check_groups(key: i16, v: i16, id: i32, response: Bytes, subject: &Subject) {
     let name = subject.topic.name.as_str();
-    match key {
-        8 => {
+    match apis::name(key) {
+        "OffsetCommit" => {
             let response = body::<OffsetCommit>(v, id, response);
             check_topic(v, &response.topics[0].name, response.topics[0].id, subject);
             assert_eq!(response.topics[0].partitions[0].error, ErrorCode::None);
         }
-        9 if v < 8 => {
+        "OffsetFetch" if v < 8 => {
             let response = body::<OffsetFetchRequest>(v, id, response);
             let partition = &response.topics[0].partitions[0];
             assert_eq!((response.error, &*response.topics[0].name), (ErrorCode::None, name));
             assert_eq!((partition.error, partition.offset), (ErrorCode::None, -1));
             assert_eq!(&*partition.metadata, "");
         }
-        9 => {
+        "OffsetFetch" => {
             let response = body::<OffsetFetchRequest>(v, id, response);
             let group = &response.groups[0];
             assert_eq!((group.error, &*group.group), (ErrorCode::None, name));
@@ -424,18 +462,18 @@ fn check_groups(key: i16, v: i16, id: i32, response: Bytes, subject: &Subject) {
             let partition = &group.topics[0].partitions[0];
             assert_eq!((partition.offset, partition.leader_epoch), (-1, -1));
         }
-        10 if v < 4 => {
+        "FindCoordinator" if v < 4 => {
             let response = body::<FindCoordinatorRequest>(v, id, response);
             assert_eq!((response.error_code, response.node_id.0), (0, 0));
             assert!(response.port > 0);
         }
-        10 => {
+        "FindCoordinator" => {
             let response = body::<FindCoordinatorRequest>(v, id, response);
             let found = &response.coordinators[0];
             assert_eq!((found.error_code, found.node_id.0, found.key.as_str()), (0, 0, name));
             assert!(found.port > 0);
         }
-        11 if v < 4 => {
+        "JoinGroup" if v < 4 => {
             let response = body::<JoinGroupRequest>(v, id, response);
             assert_eq!((response.error_code, response.generation_id), (0, 1));
             assert_eq!(response.protocol_name.as_deref(), Some("range"));
@@ -443,20 +481,20 @@ fn check_groups(key: i16, v: i16, id: i32, response: Bytes, subject: &Subject) {
             assert_eq!((&response.leader, response.members.len()), (&response.member_id, 1));
             assert_eq!(response.members[0].metadata.as_ref(), b"m");
         }
-        11 => {
+        "JoinGroup" => {
             let response = body::<JoinGroupRequest>(v, id, response);
             assert_eq!((response.error_code, response.generation_id), (MEMBER_ID_REQUIRED, -1));
             assert!(response.member_id.starts_with("sample-"));
             assert_eq!(response.protocol_name.as_deref(), if v < 7 { Some("") } else { None });
         }
-        12 => assert_eq!(body::<HeartbeatRequest>(v, id, response).error_code, UNKNOWN_MEMBER_ID),
-        13 => {
+        "Heartbeat" => assert_eq!(body::<HeartbeatRequest>(v, id, response).error_code, UNKNOWN_MEMBER_ID),
+        "LeaveGroup" => {
             let response = body::<LeaveGroupRequest>(v, id, response);
             let error = if v < 3 { response.error_code } else { response.members[0].error_code };
             assert_eq!((error, response.error_code == 0), (UNKNOWN_MEMBER_ID, v >= 3));
         }
-        14 => assert_eq!(body::<SyncGroupRequest>(v, id, response).error_code, UNKNOWN_MEMBER_ID),
-        15 => {
+        "SyncGroup" => assert_eq!(body::<SyncGroupRequest>(v, id, response).error_code, UNKNOWN_MEMBER_ID),
+        "DescribeGroups" => {
             let response = body::<DescribeGroupsRequest>(v, id, response);
             let group = &response.groups[0];
             assert_eq!((group.group_id.as_str(), group.group_state.as_str()), (name, "Dead"));
@@ -464,8 +502,8 @@ fn check_groups(key: i16, v: i16, id: i32, response: Bytes, subject: &Subject) {
             assert_eq!(group.error_message.is_some(), v >= 6);
             assert_eq!(group.authorized_operations > 0, (3..6).contains(&v));
         }
-        16 => assert_eq!(body::<ListGroupsRequest>(v, id, response).error_code, 0),
-        42 => {
+        "ListGroups" => assert_eq!(body::<ListGroupsRequest>(v, id, response).error_code, 0),
+        "DeleteGroups" => {
             let response = body::<DeleteGroups>(v, id, response);
             assert_eq!(response.results[0].message.is_some(), v >= 3);
             assert_eq!(
@@ -473,8 +511,10 @@ fn check_groups(key: i16, v: i16, id: i32, response: Bytes, subject: &Subject) {
                 (name, GROUP_ID_NOT_FOUND)
             );
         }
-        47 => assert_eq!(body::<OffsetDeleteRequest>(v, id, response).error_code, GROUP_ID_NOT_FOUND),
-        68 => {
+        "OffsetDelete" => {
+            assert_eq!(body::<OffsetDeleteRequest>(v, id, response).error_code, GROUP_ID_NOT_FOUND)
+        }
+        "ConsumerGroupHeartbeat" => {
             let response = body::<ConsumerGroupHeartbeatRequest>(v, id, response);
             assert_eq!(response.error_code, 0, "{response:?}");
             assert!(response.member_epoch > 0 && response.heartbeat_interval_ms > 0);
@@ -482,7 +522,7 @@ fn check_groups(key: i16, v: i16, id: i32, response: Bytes, subject: &Subject) {
             assert_eq!(member.as_str() == "named-by-itself", v >= 1);
             assert!(member.len() >= 15);
         }
-        69 => {
+        "ConsumerGroupDescribe" => {
             let response = body::<ConsumerGroupDescribeRequest>(v, id, response);
             let group = &response.groups[0];
             assert_eq!((group.group_id.as_str(), group.error_code), (name, GROUP_ID_NOT_FOUND));

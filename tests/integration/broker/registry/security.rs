@@ -7,6 +7,7 @@ use ketcd::client::messages::{
     DescribeDelegationTokenRequest, DescribeUserScramCredentialsRequest, ExpireDelegationTokenRequest,
     RenewDelegationTokenRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
 };
+use ketcd::protocol::apis;
 
 use crate::broker::registry::body;
 
@@ -17,18 +18,18 @@ const RESOURCE_NOT_FOUND: i16 = 91;
 
 /// The first error code of a response.
 pub fn error_code(key: i16, v: i16, id: i32, response: Bytes) -> i16 {
-    match key {
-        17 => body::<SaslHandshakeRequest>(v, id, response).error_code,
-        30 => body::<CreateAclsRequest>(v, id, response).results[0].error_code,
-        31 => body::<DeleteAclsRequest>(v, id, response).filter_results[0].error_code,
-        36 => body::<SaslAuthenticateRequest>(v, id, response).error_code,
-        38 => body::<CreateDelegationTokenRequest>(v, id, response).error_code,
-        39 => body::<RenewDelegationTokenRequest>(v, id, response).error_code,
-        40 => body::<ExpireDelegationTokenRequest>(v, id, response).error_code,
-        41 => body::<DescribeDelegationTokenRequest>(v, id, response).error_code,
-        48 => body::<DescribeClientQuotasRequest>(v, id, response).error_code,
-        49 => body::<AlterClientQuotasRequest>(v, id, response).entries[0].error_code,
-        50 => {
+    match apis::name(key) {
+        "SaslHandshake" => body::<SaslHandshakeRequest>(v, id, response).error_code,
+        "CreateAcls" => body::<CreateAclsRequest>(v, id, response).results[0].error_code,
+        "DeleteAcls" => body::<DeleteAclsRequest>(v, id, response).filter_results[0].error_code,
+        "SaslAuthenticate" => body::<SaslAuthenticateRequest>(v, id, response).error_code,
+        "CreateDelegationToken" => body::<CreateDelegationTokenRequest>(v, id, response).error_code,
+        "RenewDelegationToken" => body::<RenewDelegationTokenRequest>(v, id, response).error_code,
+        "ExpireDelegationToken" => body::<ExpireDelegationTokenRequest>(v, id, response).error_code,
+        "DescribeDelegationToken" => body::<DescribeDelegationTokenRequest>(v, id, response).error_code,
+        "DescribeClientQuotas" => body::<DescribeClientQuotasRequest>(v, id, response).error_code,
+        "AlterClientQuotas" => body::<AlterClientQuotasRequest>(v, id, response).entries[0].error_code,
+        "DescribeUserScramCredentials" => {
             let response = body::<DescribeUserScramCredentialsRequest>(v, id, response);
             response.results.first().map_or(response.error_code, |result| result.error_code)
         }
@@ -38,11 +39,14 @@ pub fn error_code(key: i16, v: i16, id: i32, response: Bytes) -> i16 {
 
 /// The error code that a sample request gets on a broker without SASL and without an authorizer.
 pub const fn expected(key: i16) -> i16 {
-    match key {
-        17 | 36 => ILLEGAL_SASL_STATE,
-        30 | 31 => SECURITY_DISABLED,
-        38..=41 => DELEGATION_TOKEN_REQUEST_NOT_ALLOWED,
-        50 => RESOURCE_NOT_FOUND,
+    match apis::name(key) {
+        "SaslHandshake" | "SaslAuthenticate" => ILLEGAL_SASL_STATE,
+        "CreateAcls" | "DeleteAcls" => SECURITY_DISABLED,
+        "CreateDelegationToken"
+        | "RenewDelegationToken"
+        | "ExpireDelegationToken"
+        | "DescribeDelegationToken" => DELEGATION_TOKEN_REQUEST_NOT_ALLOWED,
+        "DescribeUserScramCredentials" => RESOURCE_NOT_FOUND,
         _ => 0,
     }
 }

@@ -5,6 +5,7 @@ use harness::client::text;
 use harness::eventually;
 use ketcd::client::BrokerConn;
 use ketcd::client::messages::FindCoordinatorRequest;
+use ketcd::protocol::apis;
 use ketcd::protocol::error::ErrorCode;
 use ketcd::protocol::messages::share_fetch::{ShareAcknowledge, ShareFetch};
 use ketcd::protocol::messages::share_group::{
@@ -40,21 +41,21 @@ pub fn error(key: i16, v: i16, id: i32, answer: Bytes) -> ErrorCode {
     fn of_state<Q: PartitionRequest>(v: i16, id: i32, answer: Bytes) -> ErrorCode {
         Q::error(&Q::responses(body::<Q::Request>(v, id, answer))[0].1[0])
     }
-    match key {
-        76 => body::<ShareGroupHeartbeat>(v, id, answer).error,
-        77 => body::<ShareGroupDescribe>(v, id, answer).groups[0].error,
-        78 => {
+    match apis::name(key) {
+        "ShareGroupHeartbeat" => body::<ShareGroupHeartbeat>(v, id, answer).error,
+        "ShareGroupDescribe" => body::<ShareGroupDescribe>(v, id, answer).groups[0].error,
+        "ShareFetch" => {
             let answer = body::<ShareFetch>(v, id, answer);
             answer.topics.first().map_or(answer.error, |(_, partitions)| partitions[0].error)
         }
-        79 => body::<ShareAcknowledge>(v, id, answer).error,
-        83 => of_state::<InitializeState>(v, id, answer),
-        84 => of_state::<ReadState>(v, id, answer),
-        85 => of_state::<WriteState>(v, id, answer),
-        86 => of_state::<DeleteState>(v, id, answer),
-        87 => of_state::<SummarizeState>(v, id, answer),
-        90 => body::<DescribeShareGroupOffsets>(v, id, answer).groups[0].error,
-        91 => {
+        "ShareAcknowledge" => body::<ShareAcknowledge>(v, id, answer).error,
+        "InitializeShareGroupState" => of_state::<InitializeState>(v, id, answer),
+        "ReadShareGroupState" => of_state::<ReadState>(v, id, answer),
+        "WriteShareGroupState" => of_state::<WriteState>(v, id, answer),
+        "DeleteShareGroupState" => of_state::<DeleteState>(v, id, answer),
+        "ReadShareGroupStateSummary" => of_state::<SummarizeState>(v, id, answer),
+        "DescribeShareGroupOffsets" => body::<DescribeShareGroupOffsets>(v, id, answer).groups[0].error,
+        "AlterShareGroupOffsets" => {
             let answer = body::<AlterShareGroupOffsets>(v, id, answer);
             answer.topics.first().map_or(answer.error, |topic| topic.partitions[0].error)
         }
@@ -64,14 +65,16 @@ pub fn error(key: i16, v: i16, id: i32, answer: Bytes) -> ErrorCode {
 
 /// The error that a sample request gets.
 pub const fn expected(key: i16, topic_exists: bool) -> ErrorCode {
-    match key {
-        77 | 92 => ErrorCode::GroupIdNotFound,
+    match apis::name(key) {
+        "ShareGroupDescribe" | "DeleteShareGroupOffsets" => ErrorCode::GroupIdNotFound,
         // The group has no state in the partition.
-        78 if topic_exists => ErrorCode::NotLeaderOrFollower,
-        84 | 85 => ErrorCode::InvalidRequest,
-        78 => ErrorCode::UnknownTopicId,
-        79 => ErrorCode::ShareSessionNotFound,
-        83 | 91 if !topic_exists => ErrorCode::UnknownTopicOrPartition,
+        "ShareFetch" if topic_exists => ErrorCode::NotLeaderOrFollower,
+        "ReadShareGroupState" | "WriteShareGroupState" => ErrorCode::InvalidRequest,
+        "ShareFetch" => ErrorCode::UnknownTopicId,
+        "ShareAcknowledge" => ErrorCode::ShareSessionNotFound,
+        "InitializeShareGroupState" | "AlterShareGroupOffsets" if !topic_exists => {
+            ErrorCode::UnknownTopicOrPartition
+        }
         _ => ErrorCode::None,
     }
 }

@@ -47,6 +47,7 @@ use ketcd::client::messages::{
     describe_topic_partitions_request, elect_leaders_request, update_features_request,
 };
 use ketcd::client::{Request, StrBytes, encode_frame};
+use ketcd::protocol::apis;
 use ketcd::protocol::messages::api_versions::ApiVersions;
 use ketcd::protocol::messages::classic_group::DeleteGroups;
 use ketcd::protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
@@ -73,51 +74,51 @@ pub struct Subject {
 /// The complete frame of a valid request.
 pub fn frame(key: i16, version: i16, correlation_id: i32, subject: &Subject) -> Bytes {
     let maker = RequestBuilder { version, correlation_id, subject };
-    match key {
-        0 => maker.frame(&maker.produce()),
-        1 => maker.frame(&maker.fetch()),
-        2 => maker.frame(&maker.list_offsets()),
-        3 => maker.frame(&maker.metadata()),
-        8 => maker.frame(&maker.offset_commit()),
-        9 => maker.frame(&maker.offset_fetch()),
-        10 => maker.frame(&maker.find_coordinator()),
-        11 => maker.frame(&maker.join_group()),
-        12 => maker.frame(&maker.heartbeat()),
-        13 => maker.frame(&maker.leave_group()),
-        14 => maker.frame(&maker.sync_group()),
-        15 => maker.frame(&maker.describe_groups()),
-        16 => maker.frame(&maker.list_groups()),
-        18 => maker.frame(&maker.api_versions()),
-        19 => maker.frame(&maker.create_topics()),
-        20 => maker.frame(&maker.delete_topics()),
-        21 => maker.frame(&maker.delete_records()),
-        22 => maker.frame(&maker.init_producer_id()),
-        23 => maker.frame(&maker.offset_for_leader_epoch()),
-        17 | 30 | 31 | 36 | 38..=41 | 48..=51 => {
-            security::frame(key, version, correlation_id, subject)
+    match apis::name(key) {
+        "Produce" => maker.frame(&maker.produce()),
+        "Fetch" => maker.frame(&maker.fetch()),
+        "ListOffsets" => maker.frame(&maker.list_offsets()),
+        "Metadata" => maker.frame(&maker.metadata()),
+        "OffsetCommit" => maker.frame(&maker.offset_commit()),
+        "OffsetFetch" => maker.frame(&maker.offset_fetch()),
+        "FindCoordinator" => maker.frame(&maker.find_coordinator()),
+        "JoinGroup" => maker.frame(&maker.join_group()),
+        "Heartbeat" => maker.frame(&maker.heartbeat()),
+        "LeaveGroup" => maker.frame(&maker.leave_group()),
+        "SyncGroup" => maker.frame(&maker.sync_group()),
+        "DescribeGroups" => maker.frame(&maker.describe_groups()),
+        "ListGroups" => maker.frame(&maker.list_groups()),
+        "ApiVersions" => maker.frame(&maker.api_versions()),
+        "CreateTopics" => maker.frame(&maker.create_topics()),
+        "DeleteTopics" => maker.frame(&maker.delete_topics()),
+        "DeleteRecords" => maker.frame(&maker.delete_records()),
+        "InitProducerId" => maker.frame(&maker.init_producer_id()),
+        "OffsetForLeaderEpoch" => maker.frame(&maker.offset_for_leader_epoch()),
+        api if security::APIS.contains(&api) => security::frame(key, version, correlation_id, subject),
+        api if transactions::APIS.contains(&api) => {
+            transactions::frame(key, version, correlation_id, subject)
         }
-        24..=28 | 65 | 66 => transactions::frame(key, version, correlation_id, subject),
-        76..=92 => share::frame(key, version, correlation_id, subject),
-        29 => maker.frame(&maker.describe_acls()),
-        32 => maker.frame(&maker.describe_configs()),
-        33 => maker.frame(&maker.alter_configs()),
-        34 => maker.frame(&maker.alter_replica_log_dirs()),
-        35 => maker.frame(&maker.describe_log_dirs()),
-        37 => maker.frame(&maker.create_partitions()),
-        42 => maker.frame(&maker.delete_groups()),
-        43 => maker.frame(&maker.elect_leaders()),
-        44 => maker.frame(&maker.incremental_alter_configs()),
-        45 => maker.frame(&maker.alter_partition_reassignments()),
-        46 => maker.frame(&maker.list_partition_reassignments()),
-        47 => maker.frame(&maker.offset_delete()),
-        57 => maker.frame(&maker.update_features()),
-        60 => maker.frame(&maker.describe_cluster()),
-        61 => maker.frame(&maker.describe_producers()),
-        64 => maker.frame(&maker.unregister_broker()),
-        68 => maker.frame(&maker.consumer_group_heartbeat()),
-        69 => maker.frame(&maker.consumer_group_describe()),
-        74 => maker.frame(&maker.list_config_resources()),
-        75 => maker.frame(&maker.describe_topic_partitions()),
+        api if share::APIS.contains(&api) => share::frame(key, version, correlation_id, subject),
+        "DescribeAcls" => maker.frame(&maker.describe_acls()),
+        "DescribeConfigs" => maker.frame(&maker.describe_configs()),
+        "AlterConfigs" => maker.frame(&maker.alter_configs()),
+        "AlterReplicaLogDirs" => maker.frame(&maker.alter_replica_log_dirs()),
+        "DescribeLogDirs" => maker.frame(&maker.describe_log_dirs()),
+        "CreatePartitions" => maker.frame(&maker.create_partitions()),
+        "DeleteGroups" => maker.frame(&maker.delete_groups()),
+        "ElectLeaders" => maker.frame(&maker.elect_leaders()),
+        "IncrementalAlterConfigs" => maker.frame(&maker.incremental_alter_configs()),
+        "AlterPartitionReassignments" => maker.frame(&maker.alter_partition_reassignments()),
+        "ListPartitionReassignments" => maker.frame(&maker.list_partition_reassignments()),
+        "OffsetDelete" => maker.frame(&maker.offset_delete()),
+        "UpdateFeatures" => maker.frame(&maker.update_features()),
+        "DescribeCluster" => maker.frame(&maker.describe_cluster()),
+        "DescribeProducers" => maker.frame(&maker.describe_producers()),
+        "UnregisterBroker" => maker.frame(&maker.unregister_broker()),
+        "ConsumerGroupHeartbeat" => maker.frame(&maker.consumer_group_heartbeat()),
+        "ConsumerGroupDescribe" => maker.frame(&maker.consumer_group_describe()),
+        "ListConfigResources" => maker.frame(&maker.list_config_resources()),
+        "DescribeTopicPartitions" => maker.frame(&maker.describe_topic_partitions()),
         other => panic!("the broker serves api {other}, but there is no sample request: add one"),
     }
 }

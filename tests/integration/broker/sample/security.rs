@@ -15,17 +15,34 @@ use ketcd::client::messages::{
     RenewDelegationTokenRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
 };
 use ketcd::client::{Request, encode_frame};
+use ketcd::protocol::apis;
 
 use crate::broker::sample::Subject;
+
+/// The APIs whose requests this module builds.
+pub const APIS: &[&str] = &[
+    "SaslHandshake",
+    "CreateAcls",
+    "DeleteAcls",
+    "SaslAuthenticate",
+    "CreateDelegationToken",
+    "RenewDelegationToken",
+    "ExpireDelegationToken",
+    "DescribeDelegationToken",
+    "DescribeClientQuotas",
+    "AlterClientQuotas",
+    "DescribeUserScramCredentials",
+    "AlterUserScramCredentials",
+];
 
 /// The complete frame of a valid request.
 pub fn frame(key: i16, version: i16, correlation_id: i32, subject: &Subject) -> Bytes {
     let name = subject.topic.name.as_str();
-    match key {
-        17 => {
+    match apis::name(key) {
+        "SaslHandshake" => {
             encoded(&SaslHandshakeRequest::default().with_mechanism(text("PLAIN")), version, correlation_id)
         }
-        30 => {
+        "CreateAcls" => {
             let creation = AclCreation::default()
                 .with_resource_type(2)
                 .with_resource_name(text(name))
@@ -36,7 +53,7 @@ pub fn frame(key: i16, version: i16, correlation_id: i32, subject: &Subject) -> 
                 .with_permission_type(3);
             encoded(&CreateAclsRequest::default().with_creations(vec![creation]), version, correlation_id)
         }
-        31 => {
+        "DeleteAcls" => {
             let filter = DeleteAclsFilter::default()
                 .with_resource_type_filter(2)
                 .with_resource_name_filter(Some(text(name)))
@@ -45,25 +62,27 @@ pub fn frame(key: i16, version: i16, correlation_id: i32, subject: &Subject) -> 
                 .with_permission_type(1);
             encoded(&DeleteAclsRequest::default().with_filters(vec![filter]), version, correlation_id)
         }
-        36 => {
+        "SaslAuthenticate" => {
             let request = SaslAuthenticateRequest::default().with_auth_bytes(Bytes::from_static(b"\0a\0b"));
             encoded(&request, version, correlation_id)
         }
-        38 => encoded(
+        "CreateDelegationToken" => encoded(
             &CreateDelegationTokenRequest::default().with_max_lifetime_ms(-1),
             version,
             correlation_id,
         ),
-        39 => encoded(&RenewDelegationTokenRequest::default(), version, correlation_id),
-        40 => encoded(&ExpireDelegationTokenRequest::default(), version, correlation_id),
-        41 => encoded(&DescribeDelegationTokenRequest::default(), version, correlation_id),
-        48 => {
+        "RenewDelegationToken" => encoded(&RenewDelegationTokenRequest::default(), version, correlation_id),
+        "ExpireDelegationToken" => encoded(&ExpireDelegationTokenRequest::default(), version, correlation_id),
+        "DescribeDelegationToken" => {
+            encoded(&DescribeDelegationTokenRequest::default(), version, correlation_id)
+        }
+        "DescribeClientQuotas" => {
             let component =
                 ComponentData::default().with_entity_type(text("user")).with_match_type(2).with_match(None);
             let request = DescribeClientQuotasRequest::default().with_components(vec![component]);
             encoded(&request, version, correlation_id)
         }
-        49 => {
+        "AlterClientQuotas" => {
             let user =
                 EntityData::default().with_entity_type(text("user")).with_entity_name(Some(text(name)));
             let quota = OpData::default().with_key(text("producer_byte_rate")).with_value(1e12);
@@ -71,7 +90,7 @@ pub fn frame(key: i16, version: i16, correlation_id: i32, subject: &Subject) -> 
             let request = AlterClientQuotasRequest::default().with_entries(vec![entry]);
             encoded(&request, version, correlation_id)
         }
-        50 => {
+        "DescribeUserScramCredentials" => {
             let user = UserName::default().with_name(text("nobody"));
             let request = DescribeUserScramCredentialsRequest::default().with_users(Some(vec![user]));
             encoded(&request, version, correlation_id)

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ketcd::protocol::apis;
 use ketcd::protocol::messages::share_fetch::{AcknowledgedPartition, ShareAcknowledge, ShareFetch};
 use ketcd::protocol::messages::share_group::{
     AlterShareGroupOffsets, DeleteShareGroupOffsets, DescribeOffsetsOfGroup, DescribeShareGroupOffsets,
@@ -16,6 +17,22 @@ use ketcd::types::TopicId;
 use crate::broker::sample::Subject;
 use crate::broker::sample::transactions::encoded;
 
+/// The APIs whose requests this module builds.
+pub const APIS: &[&str] = &[
+    "ShareGroupHeartbeat",
+    "ShareGroupDescribe",
+    "ShareFetch",
+    "ShareAcknowledge",
+    "InitializeShareGroupState",
+    "ReadShareGroupState",
+    "WriteShareGroupState",
+    "DeleteShareGroupState",
+    "ReadShareGroupStateSummary",
+    "DescribeShareGroupOffsets",
+    "AlterShareGroupOffsets",
+    "DeleteShareGroupOffsets",
+];
+
 /// The complete frame of a valid request.
 pub fn frame(key: i16, v: i16, id: i32, subject: &Subject) -> Bytes {
     let name: Arc<str> = subject.topic.name.as_str().into();
@@ -23,8 +40,8 @@ pub fn frame(key: i16, v: i16, id: i32, subject: &Subject) -> Bytes {
     let group: Arc<str> = format!("{name}-{key}").into();
     let member = Some("m".into());
     let topics = vec![(topic, vec![AcknowledgedPartition::default()])];
-    match key {
-        76 => encoded(
+    match apis::name(key) {
+        "ShareGroupHeartbeat" => encoded(
             &ShareGroupHeartbeat {
                 group,
                 member: "m".into(),
@@ -34,33 +51,41 @@ pub fn frame(key: i16, v: i16, id: i32, subject: &Subject) -> Bytes {
             v,
             id,
         ),
-        77 => {
+        "ShareGroupDescribe" => {
             encoded(&ShareGroupDescribe { groups: vec![group], include_authorized_operations: true }, v, id)
         }
-        78 => encoded(
+        "ShareFetch" => encoded(
             &ShareFetch { group: Some(group), member, max_records: 1, topics, ..Default::default() },
             v,
             id,
         ),
-        79 => encoded(
+        "ShareAcknowledge" => encoded(
             &ShareAcknowledge { group: Some(group), member, session_epoch: 1, renews: false, topics },
             v,
             id,
         ),
-        83 => {
+        "InitializeShareGroupState" => {
             encoded(&PartitionRequest::request(group, vec![(topic, vec![InitializeState::default()])]), v, id)
         }
-        84 => encoded(&PartitionRequest::request(group, vec![(topic, vec![ReadState::default()])]), v, id),
-        85 => encoded(&PartitionRequest::request(group, vec![(topic, vec![WriteState::default()])]), v, id),
-        86 => encoded(&PartitionRequest::request(group, vec![(topic, vec![DeleteState::default()])]), v, id),
-        87 => {
+        "ReadShareGroupState" => {
+            encoded(&PartitionRequest::request(group, vec![(topic, vec![ReadState::default()])]), v, id)
+        }
+        "WriteShareGroupState" => {
+            encoded(&PartitionRequest::request(group, vec![(topic, vec![WriteState::default()])]), v, id)
+        }
+        "DeleteShareGroupState" => {
+            encoded(&PartitionRequest::request(group, vec![(topic, vec![DeleteState::default()])]), v, id)
+        }
+        "ReadShareGroupStateSummary" => {
             encoded(&PartitionRequest::request(group, vec![(topic, vec![SummarizeState::default()])]), v, id)
         }
-        90 => {
+        "DescribeShareGroupOffsets" => {
             let asked = DescribeOffsetsOfGroup { group, topics: Some(vec![(name, vec![0])]) };
             encoded(&DescribeShareGroupOffsets { groups: vec![asked] }, v, id)
         }
-        91 => encoded(&AlterShareGroupOffsets { group, topics: vec![(name, vec![(0, 1)])] }, v, id),
+        "AlterShareGroupOffsets" => {
+            encoded(&AlterShareGroupOffsets { group, topics: vec![(name, vec![(0, 1)])] }, v, id)
+        }
         _ => encoded(&DeleteShareGroupOffsets { group, topics: vec![NamedTopic { name }] }, v, id),
     }
 }

@@ -15,12 +15,24 @@ use ketcd::client::messages::{
     ListTransactionsRequest, ProducerId, TransactionalId, TxnOffsetCommitRequest,
 };
 use ketcd::client::{Request, encode_frame};
+use ketcd::protocol::apis;
 use ketcd::protocol::messages::transactions::{Partitions, TxnMarker, WriteTxnMarkers};
 use ketcd::protocol::messages::transactions::{TxnCommitPartition, TxnCommitTopic, TxnOffsetCommit};
 use ketcd::types;
 use ketcd::types::TopicId;
 
 use crate::broker::sample::Subject;
+
+/// The APIs whose requests this module builds.
+pub const APIS: &[&str] = &[
+    "AddPartitionsToTxn",
+    "AddOffsetsToTxn",
+    "EndTxn",
+    "WriteTxnMarkers",
+    "TxnOffsetCommit",
+    "DescribeTransactions",
+    "ListTransactions",
+];
 
 /// The producer of the records in [`Subject::topic`].
 const PRODUCER: ProducerId = ProducerId(4711);
@@ -30,8 +42,8 @@ const EPOCH: i16 = 3;
 pub fn frame(key: i16, version: i16, correlation_id: i32, subject: &Subject) -> Bytes {
     let name = subject.topic.name.as_str();
     let id = TransactionalId(text(name));
-    match key {
-        24 => {
+    match apis::name(key) {
+        "AddPartitionsToTxn" => {
             let topic = AddPartitionsToTxnTopic::default().with_name(named(name)).with_partitions(vec![0]);
             let request = AddPartitionsToTxnRequest::default();
             let request = if version >= 4 {
@@ -50,7 +62,7 @@ pub fn frame(key: i16, version: i16, correlation_id: i32, subject: &Subject) -> 
             };
             encoded(&request, version, correlation_id)
         }
-        25 => {
+        "AddOffsetsToTxn" => {
             let request = AddOffsetsToTxnRequest::default()
                 .with_transactional_id(id)
                 .with_producer_id(PRODUCER)
@@ -58,7 +70,7 @@ pub fn frame(key: i16, version: i16, correlation_id: i32, subject: &Subject) -> 
                 .with_group_id(GroupId(text(name)));
             encoded(&request, version, correlation_id)
         }
-        26 => {
+        "EndTxn" => {
             let request = EndTxnRequest::default()
                 .with_transactional_id(id)
                 .with_producer_id(PRODUCER)
@@ -66,7 +78,7 @@ pub fn frame(key: i16, version: i16, correlation_id: i32, subject: &Subject) -> 
                 .with_committed(true);
             encoded(&request, version, correlation_id)
         }
-        27 => {
+        "WriteTxnMarkers" => {
             let marker = TxnMarker {
                 producer: types::Producer {
                     id: types::ProducerId(PRODUCER.0),
@@ -79,7 +91,7 @@ pub fn frame(key: i16, version: i16, correlation_id: i32, subject: &Subject) -> 
             };
             encoded(&WriteTxnMarkers { markers: vec![marker] }, version, correlation_id)
         }
-        28 if version >= 6 => {
+        "TxnOffsetCommit" if version >= 6 => {
             let topic = TxnCommitTopic {
                 id: TopicId::new(subject.topic.id).unwrap_or(TopicId::ZERO),
                 partitions: vec![TxnCommitPartition { offset: 2, ..TxnCommitPartition::default() }],
@@ -91,7 +103,7 @@ pub fn frame(key: i16, version: i16, correlation_id: i32, subject: &Subject) -> 
                 (PRODUCER.0, EPOCH, vec![topic]);
             encoded(&request, version, correlation_id)
         }
-        28 => {
+        "TxnOffsetCommit" => {
             let partition = TxnOffsetCommitRequestPartition::default().with_committed_offset(2);
             let topic = TxnOffsetCommitRequestTopic::default()
                 .with_name(named(name))
@@ -104,7 +116,7 @@ pub fn frame(key: i16, version: i16, correlation_id: i32, subject: &Subject) -> 
                 .with_topics(vec![topic]);
             encoded(&request, version, correlation_id)
         }
-        65 => {
+        "DescribeTransactions" => {
             let request = DescribeTransactionsRequest::default().with_transactional_ids(vec![id]);
             encoded(&request, version, correlation_id)
         }
