@@ -29,7 +29,8 @@ check_dev_dependencies ketcd tests benches --exclude-dir=micro
 check_dev_dependencies micro benches/micro
 for manifest in src/*/Cargo.toml; do
     folder=$(dirname "$manifest")
-    check_dev_dependencies "ketcd-${folder#src/}" "$folder"
+    crate=${folder#src/}
+    check_dev_dependencies "ketcd-${crate//_/-}" "$folder"
 done
 
 # The feature only adds code.

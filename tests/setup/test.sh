@@ -11,9 +11,9 @@ cd "$repository" || exit
 [[ $* =~ ^[a-z_]+(\ [a-z_]+)*$ ]] || die "usage: test.sh (short | smoke | long | SET)..."
 
 # The tests that `make test` leaves out, as `PROGRAM NAME`: those of the programs `system` and `fuzz`, and those in a module of one of these names.
-long='^(system|fuzz) |::(long|etcd_3_4|etcd_3_7)::'
+long='^(system|fuzz) |(::| )(long|etcd_3_4|etcd_3_7)::'
 # These sets take longest, so they start first.
-first=(clients cluster process sim unit-storage unit-coordination crash_points)
+first=(clients cluster process sim unit-log unit-coordinator crash_points)
 # Most tests wait, so more of them run than there are cores. Those that need the processor queue for it (`Weight` of the harness).
 sets_at_once=$(($(nproc) + 1))
 tests_at_once=6
@@ -53,7 +53,7 @@ choose() {
     "$program" --list | awk -v program="$program" -v name="${name%-*}" -v wanted="$wanted$smoke" -v long="$long" -v reports="$reports" '
         sub(/: test$/, "") {
             split($0, path, "::")
-            if (name ~ /^ketcd_/) set = path[1] == "sim" ? "sim" : "unit"
+            if (name ~ /^ketcd_/) set = name == "ketcd_sim" ? "sim" : "unit"
             else set = name == "integration" || name == "system" ? path[1] : name
             kind = (name " " $0) ~ long ? "long" : "short"
             if (!index(wanted, " " set " ") && !index(wanted, " " kind " ") && !index(wanted, " " $0 " ")) next
@@ -74,7 +74,7 @@ run() {
         >"$reports/$set.log" 2>&1 8>&-; } 2>"$reports/$set.time" || { echo "exit status $?" >>"$reports/$set.log"; outcome=FAILED; }
     grep -q "^test result: ok. $((${#tests[@]} - 1)) passed" "$reports/$set.log" || outcome=FAILED
     tail -n 1 "$reports/$set.time" | awk -v set="$set" -v outcome=$outcome -v tests=$((${#tests[@]} - 1)) \
-        '{ printf "%-16s %-6s %5d tests %5.0f s %5.0f CPU s\n", set, outcome, tests, $1, $2 + $3 }' | tee "$reports/$set.result"
+        '{ printf "%-18s %-6s %5d tests %5.0f s %5.0f CPU s\n", set, outcome, tests, $1, $2 + $3 }' | tee "$reports/$set.result"
 }
 
 print_slowest() {
@@ -90,7 +90,7 @@ print_failures() {
     for set in "$@"; do
         program=$(basename "$(head -n 1 "$reports/$set.tests")")
         program=${program%-*}
-        [[ $program = ketcd_* ]] && program="-p ${program/_/-} -p harness" || program="--test $program"
+        [[ $program = ketcd_* ]] && program="-p ${program//_/-} -p harness" || program="--test $program"
         printf '\n=== %s\n' "$set"
         grep -v '^test .* \.\.\. ok <\|has been running for over' "$reports/$set.log" || true
         awk -v command="${variables}cargo test $program -- --exact" -v set="${variables}tests/setup/test.sh ${set%-*}" '

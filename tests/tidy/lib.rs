@@ -1,12 +1,12 @@
 //! Source rules that neither the compiler nor clippy checks. Each check has a test with a snippet that breaks it.
 //!
-//! - **Layers**: a file uses only modules of lower layers, or its own module (`src/ARCHITECTURE.md`).
 //! - **Circles**: folders that lie side by side do not import each other.
 //! - **Restricted names**: some crates and functions may be used in certain modules only. Tests are exempt. Clippy's `disallowed_methods`
 //!   (`.clippy.toml`) has the rules that also hold for tests: it has one switch for all its entries, so an owner would be free of them all.
 //! - **Words**: no unfinished code.
-//! - **Sizes**: a file has at most 700 lines, and a folder few files.
-//! - **Rules**: every rule that a comment cites exists in `src/base/types/rules.rs`, and each of those is tested.
+//! - **Sizes**: a line has at most 110 columns, a file at most 700 lines, and a folder few files.
+//! - **Tree**: no path repeats a name, and `src/ARCHITECTURE.md` describes every crate.
+//! - **Rules**: every rule that a comment cites exists in `src/RULES.md`, and each of those is tested.
 //! - **Handlers**: the file of every API is registered.
 #![cfg(test)]
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::disallowed_methods)]
@@ -21,43 +21,11 @@ use std::sync::LazyLock;
 
 use source::{Source, read_tree, test_modules};
 
-/// The layer of each module.
-const LAYERS: &[(&str, u8)] = &[
-    ("sys", 0),
-    ("net", 0),
-    ("types", 0),
-    ("telemetry", 1),
-    ("security", 1),
-    ("config", 2),
-    ("protocol", 2),
-    ("embedded_etcd", 2),
-    ("schemas", 2),
-    ("log", 3),
-    ("metadata", 3),
-    ("client", 3),
-    ("tier", 4),
-    ("resources", 5),
-    ("replication", 5),
-    ("coordinator", 5),
-    ("controller", 5),
-    ("migration", 5),
-    ("broker", 6),
-    ("handlers", 7),
-    ("server", 8),
-    ("admin", 8),
-    ("node", 9),
-    ("records", 9),
-    ("perf", 9),
-    ("web", 10),
-    ("cli", 11),
-    ("sim", 12),
-];
-
 /// Crates and functions that only their owners may use.
 struct AccessRule {
     /// Names and paths that are restricted.
     names: &'static [&'static str],
-    /// Prefixes of the paths inside a crate that may use them.
+    /// Prefixes of the paths below `src/` that may use them.
     owners: &'static [&'static str],
     /// What to use instead; part of the error message.
     instead: &'static str,
@@ -81,18 +49,18 @@ const ACCESS_RULES: &[AccessRule] = &[
     },
     AccessRule {
         names: &["tracing"],
-        owners: &["telemetry/", "log_macros.rs"],
+        owners: &["base/telemetry/", "base/log_macros.rs"],
         instead: "log with the macros of ketcd_base, whose targets begin with ketcd::",
     },
     AccessRule {
         names: &["tokio::spawn", "tokio::task::spawn", "tokio::task::spawn_blocking"],
-        owners: &["types/task.rs"],
+        owners: &["base/types/task.rs"],
         instead: "use types::task, with which tokio's code is compiled once",
     },
     AccessRule {
         names: &["remove_file", "remove_directory", "keep_start", "set_size", "write_zeros"],
         owners: &[
-            "sys/",
+            "base/sys/",
             "log/log_dir/gate.rs",
             // Sizes the file of the active segment, after its records.
             "log/segment/extension.rs",
@@ -103,16 +71,16 @@ const ACCESS_RULES: &[AccessRule] = &[
         instead: "records are removed only through log_dir::gate (rule S14)",
     },
     AccessRule { names: &["reqwest"], owners: &["security/http.rs"], instead: "use security::http" },
-    AccessRule { names: &["memmap2"], owners: &["sys/"], instead: "map through sys" },
+    AccessRule { names: &["memmap2"], owners: &["base/sys/"], instead: "map through sys" },
     AccessRule {
         names: &["std::fs", "tokio::fs", "rustix::fs"],
         // telemetry/process.rs reads /proc only.
-        owners: &["sys/", "telemetry/process.rs"],
+        owners: &["base/sys/", "base/telemetry/process.rs"],
         instead: "use the file functions of sys",
     },
     AccessRule {
         names: &["clock_gettime", "Uuid::new_v4", "Uuid::now_v7", "getrandom"],
-        owners: &["types/"],
+        owners: &["base/types/"],
         instead: "use types::clock and types::random",
     },
     AccessRule {
@@ -127,10 +95,10 @@ const ACCESS_RULES: &[AccessRule] = &[
             "server/",
             "node/",
             // Shuts down the connections of threads that are blocked.
-            "sys/socket.rs",
+            "base/sys/socket.rs",
             // A pair of Unix sockets is the pipe to a child process.
-            "sys/group_signals.rs",
-            "net/",
+            "base/sys/group_signals.rs",
+            "base/net/",
             // Encrypts connections that the server and `net` have opened.
             "security/stream.rs",
             "security/client.rs",
@@ -142,7 +110,7 @@ const ACCESS_RULES: &[AccessRule] = &[
     },
     AccessRule {
         names: &["TcpStream::connect", "lookup_host", "Client::connect"],
-        owners: &["net/"],
+        owners: &["base/net/"],
         instead: "connect through net, which copes with slow name servers and with several addresses",
     },
 ];
@@ -163,47 +131,18 @@ const HARNESS_ONLY: &[(&str, &str)] = &[
     ("sleep_until", "wait with harness::eventually"),
 ];
 
+/// The most columns of a line, as in `.rustfmt.toml`.
+const WIDTH_MAX: usize = 110;
+
 /// The most lines of a file.
 const LINES_MAX: usize = 700;
 
-/// The most Rust files in a folder of `src/`, beside its `mod.rs`. The files of the APIs in `handlers` are a list, and may be more.
+/// The most Rust files in a folder of `src/`, beside its `mod.rs` or `lib.rs`. The files of the APIs in `handlers` are a list, and may be more.
 const FILES_MAX: usize = 16;
-
-/// The top module of a file; `None` for the files at the root of a crate, which may use every module.
-fn module_of(source: &Source) -> Option<&str> {
-    let (module, _) = source.path_in_crate()?.split_once('/')?;
-    Some(module)
-}
-
-fn layer(module: &str) -> Option<u8> {
-    LAYERS.iter().find(|(name, _)| *name == module).map(|(_, layer)| *layer)
-}
-
-/// Modules that `source` uses although they are not in a lower layer.
-fn layers_broken(source: &Source) -> Vec<String> {
-    let Some(own) = module_of(source) else { return Vec::new() };
-    let Some(own_layer) = layer(own) else {
-        return vec![format!("{}: module {own:?} has no layer: add it to LAYERS in tests/tidy", source.path)];
-    };
-    let mut broken = Vec::new();
-    for (line, named) in source.modules_named() {
-        if let Some(layer) = layer(&named)
-            && named != own
-            && layer >= own_layer
-        {
-            broken.push(format!(
-                "{}:{line}: {own} (layer {own_layer}) uses {named} (layer {layer})",
-                source.path
-            ));
-        }
-    }
-    broken
-}
 
 /// Restricted names that `source` uses without being an owner.
 fn access_broken(source: &Source) -> Vec<String> {
-    let Some(below_src) = source.path.strip_prefix("src/") else { return Vec::new() };
-    let inside = source.path_in_crate().unwrap_or(below_src);
+    let Some(inside) = source.path.strip_prefix("src/") else { return Vec::new() };
     let mut broken = Vec::new();
     for rule in ACCESS_RULES {
         if rule.owners.iter().any(|owner| inside.starts_with(owner)) {
@@ -269,6 +208,18 @@ fn size_broken(source: &Source) -> Option<String> {
         .then(|| format!("{}: {lines} lines: split it by concept (at most {LINES_MAX})", source.path))
 }
 
+/// Lines that are too wide. rustfmt does not wrap comments, and silently skips a whole expression that has a string which does not fit.
+fn width_broken(source: &Source) -> Vec<String> {
+    let is_too_wide = |line: &str| line.chars().count() > WIDTH_MAX && !is_row_of_table(line);
+    let wide = (1..).zip(source.text().lines()).filter(|(_, line)| is_too_wide(line));
+    wide.map(|(line, _)| format!("{}:{line}: wrap this line at {WIDTH_MAX} columns", source.path)).collect()
+}
+
+/// Markdown has no way to continue a row on the next line.
+fn is_row_of_table(line: &str) -> bool {
+    ["//! |", "/// |"].iter().any(|start| line.trim_start().starts_with(start))
+}
+
 /// Handlers that are not registered. Returns nothing if there is no registry.
 fn handlers_broken(sources: &[Source]) -> Vec<String> {
     let handlers: Vec<&Source> =
@@ -310,10 +261,25 @@ fn assert_tidy(broken: Vec<String>) {
 }
 
 #[test]
-fn files_use_only_modules_of_lower_layers() {
-    let sources = all_sources();
-    assert!(sources.len() > 20, "the sources were not found");
-    assert_tidy(sources.iter().flat_map(layers_broken).collect());
+fn architecture_describes_every_crate() {
+    let architecture = std::fs::read_to_string(source::repository("src/ARCHITECTURE.md")).unwrap();
+    let roots =
+        all_sources().iter().filter_map(|source| source.path.strip_prefix("src/")?.strip_suffix("/lib.rs"));
+    let crates: Vec<&str> = roots.collect();
+    assert!(crates.contains(&"log"), "the crates were not found");
+
+    let missing = crates.into_iter().filter(|name| !architecture.contains(&format!("\n**`{name}`** ")));
+    assert_tidy(missing.map(|name| format!("src/ARCHITECTURE.md has no paragraph about {name}")).collect());
+}
+
+#[test]
+fn no_path_repeats_a_name() {
+    let repeats = |source: &&Source| {
+        let names = source.module();
+        source.path.starts_with("src/") && BTreeSet::from_iter(&names).len() < names.len()
+    };
+    assert!(repeats(&&snippet("src/admin/client/admin.rs", "")));
+    assert_tidy(all_sources().iter().filter(repeats).map(|source| source.path.clone()).collect());
 }
 
 #[test]
@@ -373,10 +339,28 @@ fn files_have_at_most_700_lines() {
 }
 
 #[test]
+fn lines_have_at_most_110_columns() {
+    assert_tidy(all_sources().iter().flat_map(width_broken).collect());
+}
+
+#[test]
+fn width_check_finds_comments_and_strings_but_not_tables() {
+    let words = "ä ".repeat(WIDTH_MAX / 2);
+    let broken = |text: String| width_broken(&snippet("src/log/x.rs", &text)).len();
+
+    assert_eq!(broken(format!("// {words}")), 1);
+    assert_eq!(broken(format!("f(\"{words}\");")), 1);
+    assert_eq!(broken(format!("    /// | {words} |")), 0);
+    assert_eq!(broken(words), 0);
+}
+
+#[test]
 fn folders_have_few_files() {
-    let files = all_sources().iter().filter_map(|source| source.path_in_crate()?.rsplit_once('/'));
+    let files = all_sources().iter().filter_map(|source| source.path.strip_prefix("src/")?.rsplit_once('/'));
     let mut counts = BTreeMap::<&str, usize>::new();
-    for (folder, _) in files.filter(|(folder, file)| *folder != "handlers" && *file != "mod.rs") {
+    for (folder, _) in
+        files.filter(|(folder, file)| *folder != "handlers" && !["mod.rs", "lib.rs"].contains(file))
+    {
         *counts.entry(folder).or_default() += 1;
     }
     counts.retain(|_, count| *count > FILES_MAX);
@@ -409,39 +393,6 @@ fn every_handler_is_registered() {
 
 fn snippet(path: &str, text: &str) -> Source {
     Source::new(path.to_owned(), text.to_owned())
-}
-
-#[test]
-fn layers_check_finds_every_form_of_use() {
-    for text in [
-        "use crate::broker::Broker;",
-        "fn f() { crate::broker::x() }",
-        "use crate::{types::Offset, broker::{A, B}};",
-        "use super::super::broker::Broker;",
-        "pub use crate::{\n    types,\n    broker as b,\n};",
-        "#[cfg(test)]\nmod tests {\n    use crate::broker::Broker;\n}",
-        "use ketcd::broker::Broker;",
-        "use ketcd_service::broker::Broker;",
-    ] {
-        assert_eq!(layers_broken(&snippet("src/log/append.rs", text)).len(), 1, "{text}");
-    }
-}
-
-#[test]
-fn layers_check_accepts_lower_layers_own_module_comments_and_strings() {
-    for text in [
-        "use crate::types::Offset; use crate::sys::map;",
-        "use crate::log::segment; use super::segment; use super::super::log::x;",
-        "// see crate::broker::Broker\n/// [`crate::broker`]\nconst A: &str = \"crate::broker::Broker\";",
-        "const A: &str = r#\"use crate::broker::B; \" \"#; /* crate::broker::x /* nested */ crate::broker */",
-        "const Q: char = '\"'; const B: &[u8] = b\"crate::broker\"; fn f<'a>(x: &'a str) {}",
-    ] {
-        assert_eq!(layers_broken(&snippet("src/log/append.rs", text)), Vec::<String>::new(), "{text}");
-    }
-    assert!(layers_broken(&snippet("src/cli/dev.rs", "use crate::server::Server;")).is_empty());
-    assert!(layers_broken(&snippet("src/main.rs", "use ketcd::cli;")).is_empty());
-    assert_eq!(layers_broken(&snippet("src/metadata/x.rs", "use crate::log::Log;")).len(), 1);
-    assert_eq!(layers_broken(&snippet("src/base/attic/x.rs", "")).len(), 1);
 }
 
 #[test]

@@ -1,11 +1,11 @@
-//! Checks the rules of `src/base/types/rules.rs`: each cited rule exists, and each existing rule is cited and tested. Checks that each
+//! Checks the rules of `src/RULES.md`: each cited rule exists, and each existing rule is cited and tested. Checks that each
 //! mutation disables a guard of the broker itself in some test.
 
 use std::collections::BTreeSet;
 
-use super::source::Source;
+use super::source::{Source, repository};
 
-const RULES: &str = "src/base/types/rules.rs";
+const RULES: &str = "src/RULES.md";
 const MUTATIONS: &str = "src/base/types/mutation.rs";
 const SCENARIOS: &str = "src/sim/scenarios/mod.rs";
 
@@ -46,14 +46,12 @@ const TESTS: &[(&str, &str)] = &[
 
 /// The errors in the rules and their citations.
 pub fn broken(sources: &[Source]) -> Vec<String> {
-    let rules = listed_rules(sources);
+    let rules = listed_rules();
     let bugs: BTreeSet<String> = variants(sources, MUTATIONS).iter().map(|bug| rule_at_start(bug)).collect();
     let mut cited = BTreeSet::new();
     let mut cited_by_tests = BTreeSet::new();
     let mut broken = Vec::new();
-    for source in
-        sources.iter().filter(|source| source.path != RULES && !source.path.starts_with("tests/tidy"))
-    {
+    for source in sources.iter().filter(|source| !source.path.starts_with("tests/tidy")) {
         for rule in citations(source.text()) {
             if !rules.contains(&rule) {
                 broken.push(format!("{}: rule {rule} is not in {RULES}", source.path));
@@ -143,11 +141,11 @@ pub fn unknown_scenarios(sources: &[Source]) -> Vec<String> {
     unknown
 }
 
-/// The rules in the list of their file: `//! - **L3** ...`.
-fn listed_rules(sources: &[Source]) -> BTreeSet<String> {
-    let source = sources.iter().find(|source| source.path == RULES);
-    let lines = source.map(|source| source.text().lines()).into_iter().flatten();
-    lines.filter_map(|line| Some(line.strip_prefix("//! - **")?.split_once("**")?.0.to_owned())).collect()
+/// The names in the list of rules, whose items begin like `- **L3** ...`.
+fn listed_rules() -> BTreeSet<String> {
+    let text = std::fs::read_to_string(repository(RULES)).unwrap();
+    let names = text.lines().filter_map(|line| Some(line.strip_prefix("- **")?.split_once("**")?.0));
+    names.filter(|name| rule_at_start(name) == *name).map(str::to_owned).collect()
 }
 
 /// The variants of the enum in a file that has one variant per line.

@@ -28,12 +28,6 @@ impl Source {
         Self { path, is_test_file: false, text, code, comments, tests, paths }
     }
 
-    /// The path below `src/CRATE/`; `None` for a file outside of these crates.
-    pub fn path_in_crate(&self) -> Option<&str> {
-        let (_, inside) = self.path.strip_prefix("src/")?.split_once('/')?;
-        Some(inside)
-    }
-
     pub fn lines(&self) -> usize {
         self.text.lines().count()
     }
@@ -89,28 +83,6 @@ impl Source {
     /// Lines of comments that contain `word`.
     pub fn comment_lines_with(&self, word: &str) -> Vec<usize> {
         find_words(&self.comments, word).into_iter().map(|at| self.line(at)).collect()
-    }
-
-    /// The modules of `src/` that the code names: the first segment after `crate::`, the name of a crate, or the `super::`s that reach the crate's
-    /// root.
-    pub fn modules_named(&self) -> Vec<(usize, String)> {
-        let depth = self.path_in_crate().unwrap_or_default().trim_end_matches("/mod.rs").split('/').count();
-        let mut modules = Vec::new();
-        for (at, path) in &self.paths {
-            let segments: Vec<&str> = path.split("::").collect();
-            let supers = segments.iter().take_while(|segment| **segment == "super").count();
-            let depth = depth + usize::from(self.is_test(*at));
-            let module = match segments.first() {
-                Some(first) if *first == "crate" || first.starts_with("ketcd") => segments.get(1),
-                _ if supers > 0 && supers >= depth => segments.get(supers),
-                _ => None,
-            };
-            if let Some(module) = module {
-                modules.push((self.line(*at), (*module).to_owned()));
-            }
-        }
-        modules.dedup();
-        modules
     }
 
     /// The path of this file's module, beginning with its top folder.

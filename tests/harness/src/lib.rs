@@ -71,5 +71,5 @@ pub fn peers() -> PathBuf {
     variable("KETCD_PEERS").unwrap_or_else(|| cache.join("ketcd-peers"))
 }
 
-/// The released versions that have a Helm chart.
-pub const RELEASED_CHARTS: [&str; 5] = ["ae672df", "b74b40ae", "e42de8de", "865ba22e", "d40e7a56"];
+/// The released versions that have a Helm chart, which all but the first have.
+pub const RELEASED_CHARTS: [&str; 5] = ["0.1.0-b", "0.1.0-c", "0.4.0", "0.5.0", "0.6.0"];

@@ -54,9 +54,9 @@ async fn record(release: &Release, program: &Path) {
 /// With the variables of `make record-release`, it first writes the files of that release.
 #[tokio::test]
 async fn files_of_every_release_are_small() {
-    if let Ok(commit) = std::env::var("KETCD_RECORD_RELEASE") {
+    if let Ok(version) = std::env::var("KETCD_RECORD_RELEASE") {
         let program = std::env::var("KETCD_EARLIER").expect("KETCD_EARLIER names the program of the release");
-        record(&Release::new(&commit), Path::new(&program)).await;
+        record(&Release::new(&version), Path::new(&program)).await;
     }
     for release in Release::all() {
         for file in std::fs::read_dir(release.folder()).unwrap().map(Result::unwrap) {

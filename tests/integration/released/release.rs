@@ -43,12 +43,13 @@ pub enum Feature {
 }
 
 pub struct Release {
-    commit: String,
+    /// The name of the release's folder, such as `0.5.0`.
+    version: String,
 }
 
 impl Release {
-    pub fn new(commit: &str) -> Self {
-        Self { commit: commit.to_owned() }
+    pub fn new(version: &str) -> Self {
+        Self { version: version.to_owned() }
     }
 
     pub fn all() -> Vec<Self> {
@@ -79,7 +80,7 @@ impl Release {
     }
 
     pub fn folder(&self) -> PathBuf {
-        harness::repository(VERSIONS).join(&self.commit)
+        harness::repository(VERSIONS).join(&self.version)
     }
 
     pub fn file(&self, name: &str) -> PathBuf {
@@ -89,7 +90,7 @@ impl Release {
     /// Unpacks an archive into a new directory.
     pub fn unpack(&self, archive: &str) -> TempDir {
         // The output of a test that fails ends with the release.
-        eprintln!("{archive} of {}", self.commit);
+        eprintln!("{archive} of {}", self.version);
         let directory = harness::directory();
         let status =
             Command::new("tar").arg("-xzf").arg(self.file(archive)).arg("-C").arg(directory.path()).status();

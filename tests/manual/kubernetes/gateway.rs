@@ -57,7 +57,9 @@ impl Clients<'_> {
 
     fn python_consumer(&self) -> Command {
         let mut python = Command::new(peers().join("python/bin/python"));
-        python.args(["tests/manual/kubernetes/consumer.py", BOOTSTRAP, "orders"]).args(self.librdkafka_settings());
+        python
+            .args(["tests/manual/kubernetes/consumer.py", BOOTSTRAP, "orders"])
+            .args(self.librdkafka_settings());
         outside(&python)
     }
 

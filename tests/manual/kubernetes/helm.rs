@@ -54,10 +54,13 @@ async fn mistakes_leave_etcd_alone_and_have_a_way_back() {
 #[test]
 fn released_charts_are_upgraded_with_their_values() {
     for release in harness::RELEASED_CHARTS {
-        let cluster = Cluster::empty(&format!("from-{release}"), 3);
+        let commit =
+            std::fs::read_to_string(format!("tests/integration/released/versions/{release}/commit")).unwrap();
+        let commit = commit.trim();
+        let cluster = Cluster::empty(&format!("from-{commit}"), 3);
         let folder = directory();
         let folder = folder.path().display();
-        run("sh", &["-c", &format!("git archive {release} deploy/helm | tar -x -C {folder}")]);
+        run("sh", &["-c", &format!("git archive {commit} deploy/helm | tar -x -C {folder}")]);
         helm(&cluster, &format!("install ketcd {folder}/deploy/helm/ketcd --wait"));
         cluster.kubectl("exec ketcd-0 -- ketcd topic create before");
         let members = cluster.etcd_pods();

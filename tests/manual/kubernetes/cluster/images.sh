@@ -12,7 +12,7 @@ buildah() { command buildah --root "$parts/buildah" --runroot "$work/run" "$@"; 
 released_versions() {
     local release
     for release in "$repository"/tests/integration/released/versions/*; do
-        git -C "$repository" show "${release##*/}:Cargo.toml" | sed -n 's/^version = "\(.*\)"/\1/p'
+        git -C "$repository" show "$(cat "$release/commit"):Cargo.toml" | sed -n 's/^version = "\(.*\)"/\1/p'
     done | sort -u
 }
 
