@@ -1,7 +1,7 @@
 //! Wrappers around the macros of `tracing` that give each log line a stable target.
 //!
 //! Operators filter by target, as in `ketcd::log=debug`, so a target must not change when code moves to another crate. The target is
-//! therefore the module's path in the library `ketcd`: `ketcd::log::cleaner`, where `tracing` would take `ketcd_log::cleaner`.
+//! therefore the module's path in the library `ketcd`: `ketcd::log::cleaner`, where `tracing` would take `ketcd_log::cleaner`. A line that has moved to another module names its released target with `target:`.
 
 /// The library re-exports the modules of this crate one by one, and every other crate as a whole.
 const BASE: &[u8] = b"ketcd_base";
@@ -29,6 +29,9 @@ macro_rules! debug {
 #[doc(hidden)]
 #[macro_export]
 macro_rules! event {
+    ($level:ident, target: $target:expr, $($arguments:tt)+) => {
+        ::tracing::event!(target: $target, ::tracing::Level::$level, $($arguments)+)
+    };
     ($level:ident, $($arguments:tt)+) => {{
         const TARGET: &str = const { &$crate::log_macros::Target::of(module_path!()) }.as_str();
         ::tracing::event!(target: TARGET, ::tracing::Level::$level, $($arguments)+)

@@ -14,8 +14,8 @@ pub mod classic;
 pub mod command;
 pub mod consumer;
 pub mod context;
-mod coordinator;
 mod counts;
+mod handle;
 mod heartbeats;
 pub mod offsets;
 pub mod records;
@@ -26,7 +26,7 @@ pub mod share;
 mod tests;
 pub mod timers;
 
-pub use coordinator::{GroupCoordinator, OFFSETS_TOPIC};
+pub use handle::{GroupCoordinator, OFFSETS_TOPIC};
 
 /// A shard without a runtime, for tests.
 #[cfg(test)]

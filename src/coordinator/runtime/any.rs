@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use ketcd_metadata::image::ClusterImage;
 use tokio_util::sync::CancellationToken;
 
-use super::coordinator::{Coordinator, OwnedPartition};
+use super::handle::{Coordinator, OwnedPartition};
 use super::options::RuntimeOptions;
 use super::owned_partition::OwnedShard;
 use super::partitioner;

@@ -20,7 +20,7 @@
 mod active;
 mod any;
 mod batches;
-mod coordinator;
+mod handle;
 mod log;
 mod options;
 mod owned_partition;
@@ -37,7 +37,7 @@ mod timers;
 mod totals;
 
 pub use self::any::AnyCoordinator;
-pub use self::coordinator::{Coordinator, OwnedPartition};
+pub use self::handle::{Coordinator, OwnedPartition};
 pub use self::log::{CoordinatorLog, ShardLogError};
 pub use self::options::{InternalTopic, RuntimeOptions};
 pub use self::partitioner::partition_of;

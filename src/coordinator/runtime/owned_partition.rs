@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 
 use super::active::{Active, Reply, Target, Work};
 use super::batches::{self, Replayed};
-use super::coordinator::OwnedPartition;
+use super::handle::OwnedPartition;
 use super::log::{CoordinatorLog, ShardLogError};
 use super::shard::{Context, CoordinatorResult, Shard};
 use super::shared::Shared;

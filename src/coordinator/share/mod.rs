@@ -9,8 +9,8 @@
 //!
 //! Read first: [`progress`], then [`partition`].
 
-mod coordinator;
 pub mod dead_letters;
+mod handle;
 pub mod partition;
 pub mod progress;
 pub(super) mod records;
@@ -18,4 +18,4 @@ pub mod shard;
 #[cfg(test)]
 mod tests;
 
-pub use coordinator::{STATE_TOPIC, ShareCoordinator, ShareKey};
+pub use handle::{STATE_TOPIC, ShareCoordinator, ShareKey};

@@ -7,14 +7,14 @@
 //! Read first: [`command`], then [`state`] (one transactional id), then [`shard`].
 
 pub mod command;
-mod coordinator;
+mod handle;
 pub mod records;
 pub mod shard;
 pub mod state;
 #[cfg(test)]
 mod tests;
 
-pub use coordinator::{STATE_TOPIC, TransactionCoordinator};
+pub use handle::{STATE_TOPIC, TransactionCoordinator};
 use ketcd_protocol::error::ErrorCode;
 
 /// Whether a marker that a partition refused with this error is no longer needed (KAFKA-19999). The marker's

@@ -1,8 +1,8 @@
-//! Keeps the backups in the bucket ([`ketcd_tier::backup`]). The controller writes the [`metadata`], each coordinator its [`offsets`], and
+//! Keeps the backups in the bucket ([`ketcd_tier::backup`]). The controller writes the [metadata](etcd_keys), each coordinator its [`offsets`], and
 //! the leaders of some small topics their [`logs`]. Only changes cause calls to the store, and a renewal twice a day.
 
+mod etcd_keys;
 mod logs;
-mod metadata;
 mod offsets;
 
 use std::collections::BTreeMap;

@@ -55,7 +55,11 @@ impl Writer {
             && !image.partitions().any(|(topic, _, state)| image.is_from_backup(topic, state))
             && let Err(error) = self.cx.edit_config(ConfigEntity::RemoteStore, tiers::end_restore).await
         {
-            debug!(%error, "the end of the restore is not stored yet");
+            debug!(
+                target: "ketcd::broker::metadata::remote_backup::metadata",
+                %error,
+                "the end of the restore is not stored yet"
+            );
         }
     }
 

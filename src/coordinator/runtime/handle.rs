@@ -168,7 +168,7 @@ async fn respond<S: Shard, A: IntoCommand<S>>(
     // A dropped sender means that the shard is gone.
     let reply = asked?.await.unwrap_or(Err(ErrorCode::NotCoordinator))?;
     A::from_response(reply).ok_or_else(|| {
-        error!("a {name} shard returned the response to another request");
+        error!(target: "ketcd::coordinator::runtime::coordinator", "a {name} shard returned the response to another request");
         ErrorCode::UnknownServerError
     })
 }
