@@ -202,6 +202,7 @@ fn etcd(keys: EtcdConfig, settings: &Settings, problems: &mut Vec<Problem>) -> E
     if credentials.is_some() && is_plain(&endpoints) && !creates_login && !settings.boolean("etcd.insecure") {
         problems.push(
             Problem::error("etcd.password would be sent without encryption")
+                .about("etcd.password")
                 .at(&settings.origin("etcd.endpoints"))
                 .detail("an endpoint starts with http://")
                 .help("use https:// endpoints, or allow it: etcd.insecure=true"),
@@ -249,6 +250,7 @@ fn etcd_endpoints(settings: &Settings, problems: &mut Vec<Problem>) -> EtcdEndpo
     if texts.is_empty() && settings.layers("etcd.endpoints").next().is_none() {
         problems.push(
             Problem::error("etcd.endpoints is not set")
+                .about("etcd.endpoints")
                 .detail("a broker keeps its metadata in etcd")
                 .help("etcd.endpoints=http://etcd-0:2379,http://etcd-1:2379,http://etcd-2:2379")
                 .help("for one node without a server: etcd.endpoints=embedded, or `ketcd dev`"),

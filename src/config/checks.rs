@@ -19,6 +19,7 @@ pub(super) fn no_broker(roles: &[String], origin: &Origin) -> Option<Problem> {
     let is_broker = roles.is_empty() || roles.iter().any(|role| role == "broker");
     (!is_broker).then(|| {
         Problem::error(format!("process.roles = {:?} does not include broker", roles.join(",")))
+            .about("process.roles")
             .at(origin)
             .detail("ketcd has no controller processes: its controller is elected among brokers")
             .help("do not start this node, or remove the key")

@@ -1,4 +1,6 @@
-//! Compares the settings of two clusters before records move from one to the other.
+//! Compares the settings of two clusters before records move from the old cluster to the new one.
+//!
+//! For example, Kafka has `log.retention.hours=2160`, and ketcd has its default of seven days. ketcd would then delete most records soon after the move, so [`regressions`] reports this and names the setting that prevents it.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -11,10 +13,10 @@ use super::merge::{Settings, is_security_key};
 use super::problem::{Problem, Severity};
 use super::registry::{BROKER_KEYS, ListenerConfig, TOPIC_KEYS};
 
-/// The keys of topics that decide when records are deleted.
+/// The topic settings that decide when records are deleted.
 pub const RETENTION_KEYS: [&str; 5] =
     ["cleanup.policy", "retention.ms", "retention.bytes", "delete.retention.ms", "min.compaction.lag.ms"];
-/// The key of brokers that decides when committed offsets are deleted.
+/// The broker setting that decides when committed offsets are deleted.
 pub const OFFSETS_RETENTION: &str = "offsets.retention.minutes";
 
 const AUTHORIZER: &str = "authorizer.class.name";
@@ -28,7 +30,7 @@ pub struct Regression {
     pub repair: String,
 }
 
-/// Whether a limit or a cleanup policy keeps less with the value `new`. A negative limit is none.
+/// Whether a retention limit or a cleanup policy keeps fewer records with the value `new` than with `old`. A negative limit means unlimited.
 pub fn keeps_less(old: &str, new: &str) -> bool {
     let limit = |text: &str| text.trim().parse().map(|limit: i64| if limit < 0 { i64::MAX } else { limit });
     match (limit(old), limit(new)) {
@@ -37,24 +39,27 @@ pub fn keeps_less(old: &str, new: &str) -> bool {
     }
 }
 
-/// The key of brokers that sets the default of a topic's key, in the same unit.
+/// Returns the broker setting that gives a topic setting its default, in the same unit: `log.retention.ms` for `retention.ms`.
 pub fn key_for_all_topics(name: &str) -> &str {
     TOPIC_KEYS.get(name).and_then(|key| key.synonyms.first()).map_or(name, |synonym| synonym.name)
 }
 
-/// Whether [`regressions`] lacks a value because of this problem. Others do not matter: a file may name variables of another machine.
+/// Whether a problem in the settings hides a value that [`regressions`] needs. Other problems must not stop the comparison, because a file from a Kafka broker may name variables that only its own machine has.
 pub fn prevents_comparison(problem: &Problem) -> bool {
-    let name = problem.headline.split(' ').next().unwrap_or_default();
-    let of_topics = RETENTION_KEYS.iter().filter_map(|name| TOPIC_KEYS.get(name));
-    let is_compared = of_topics.flat_map(|key| key.synonyms.iter()).any(|synonym| synonym.name == name)
-        || [OFFSETS_RETENTION, AUTHORIZER, ALLOW_EVERYONE, PROTOCOL_MAP].contains(&name)
-        || name.ends_with("ssl.client.auth");
-    // This holds for `listeners`, and for the problems of a whole file or line.
-    let has_no_dot = !name.contains('.');
-    problem.severity == Severity::Error && (is_compared || has_no_dot)
+    // A problem without a key concerns a whole file, line or listener, so it may hide any value.
+    problem.severity == Severity::Error && problem.key.as_deref().is_none_or(is_compared)
 }
 
-/// What brokers with the settings `new` would delete sooner, or no longer enforce. Both have the same `dynamic` values.
+fn is_compared(name: &str) -> bool {
+    let topic_keys = RETENTION_KEYS.iter().filter_map(|name| TOPIC_KEYS.get(name));
+    let mut broker_keys = topic_keys.flat_map(|key| key.synonyms.iter());
+
+    broker_keys.any(|synonym| synonym.name == name)
+        || ["listeners", OFFSETS_RETENTION, AUTHORIZER, ALLOW_EVERYONE, PROTOCOL_MAP].contains(&name)
+        || name.ends_with("ssl.client.auth")
+}
+
+/// Lists what brokers with the settings `new` would delete sooner, or would no longer enforce, than brokers with the settings `old`. The `dynamic` values move with the cluster, so they apply to both.
 pub fn regressions(old: &Settings, new: &Settings, dynamic: &Dynamic<'_>) -> Vec<Regression> {
     [of_retention(old, new, dynamic), Vec::from_iter(of_acls(old, new)), of_logins(old, new)].concat()
 }
@@ -131,7 +136,7 @@ pub struct Changed {
     pub new: String,
 }
 
-/// The changes that clients may notice. Leaves out secrets, and what differs from broker to broker.
+/// Lists the changed settings that clients may notice. It leaves out secrets, and settings that differ from broker to broker, such as `node.id`.
 pub fn changes(old: &Settings, new: &Settings) -> Vec<Changed> {
     let names: BTreeSet<&str> = old.set_keys().chain(new.set_keys()).collect();
     let keys = names.into_iter().filter_map(|name| BROKER_KEYS.get(name)).filter(|key| {

@@ -24,6 +24,7 @@ pub(super) fn read(settings: &Settings, problems: &mut Vec<Problem>) -> Vec<Init
     let is_of_kafka = matches!(&origin, Origin::Env { name } if name.starts_with("KAFKA_"));
     InitialTopic::parse_list(&settings.text(KEY).unwrap_or_default()).unwrap_or_else(|why| {
         let problem = Problem::error_if(!is_of_kafka, format!("{KEY} {why}"))
+            .about(KEY)
             .at(&origin)
             .detail("none of its topics is created");
         problems.push(problem.help(format!("{KEY}=orders:6:1,state:1:1:compact")));

@@ -132,6 +132,7 @@ fn endpoints(
             Ok(endpoint) => endpoints.push(endpoint),
             Err(reason) => problems.push(
                 Problem::error(format!("{key} = {text:?} is not a listener: {reason}"))
+                    .about(key)
                     .at(&setting.origin)
                     .help(format!("write NAME://host:port, e.g. {key}=PLAINTEXT://kafka-0.example:9092"))
                     .help("write an IPv6 address in brackets: PLAINTEXT://[::1]:9092"),
@@ -286,6 +287,7 @@ fn check_advertised(
         if !seen.insert(name) {
             problems.push(
                 Problem::error(format!("advertised.listeners names {name} twice"))
+                    .about("advertised.listeners")
                     .at(origin)
                     .help("one address per listener: give a second listener a name of its own"),
             );
@@ -297,6 +299,7 @@ fn check_advertised(
             let names: Vec<&str> = bound.iter().map(|listener| listener.name.as_str()).collect();
             problems.push(
                 Problem::error(format!("advertised.listeners = {text:?} names no listener"))
+                    .about("advertised.listeners")
                     .at(origin)
                     .detail(format!("listeners has {}", names.join(", ")))
                     .help(format!("add {name} to listeners, e.g. {name}://:{}", endpoint.port)),
@@ -307,6 +310,7 @@ fn check_advertised(
 
 fn cannot_advertise(key: &str, text: &str, host: &str, origin: &Origin) -> Problem {
     Problem::error(format!("{key} = {text:?} cannot be advertised"))
+        .about(key)
         .at(origin)
         .detail(format!("clients would try to connect to {host}"))
         .help("set the name clients use, e.g. advertised.listeners=PLAINTEXT://kafka-0.example:9092")

@@ -228,7 +228,9 @@ impl Config {
         let filled = advertised::fill_in_addresses(entry, env, read, &mut problems);
         let value = filled.and_then(|text| value::parse_human(key, &text));
         let refused = |reason| ConfigErrors {
-            problems: vec![Problem::error(format!("{} {reason}", key.name)).at(&entry.origin)],
+            problems: vec![
+                Problem::error(format!("{} {reason}", key.name)).about(key.name).at(&entry.origin),
+            ],
         };
         let mut settings = self.settings().clone();
         settings.put(key.name, Setting { value: value.map_err(refused)?, origin: entry.origin.clone() });

@@ -129,7 +129,7 @@ impl Settings {
 
     /// An error at the origin of `name`. `what` is the rest of a sentence that starts with the name.
     pub(super) fn error(&self, name: &str, what: &str) -> Problem {
-        Problem::error(format!("{name} {what}")).at(&self.origin(name))
+        Problem::error(format!("{name} {what}")).about(name).at(&self.origin(name))
     }
 
     /// As [`Settings::error`], for a probable mistake.
@@ -334,8 +334,9 @@ pub(super) fn shown(name: &str, key: &Key, value: &str) -> String {
 }
 
 fn invalid(key: &Key, entry: &Entry, rule: &str) -> Problem {
-    let problem =
-        Problem::error(format!("{} {rule}", shown(&entry.name, key, &entry.value))).at(&entry.origin);
+    let problem = Problem::error(format!("{} {rule}", shown(&entry.name, key, &entry.value)))
+        .about(&entry.name)
+        .at(&entry.origin);
     let example = match (key.unit.name(), key.default) {
         ("", Some(default)) if !default.is_empty() && !key.sensitive() => {
             format!("{}, for example {}={default} (its default)", key.kind.name(), key.name)

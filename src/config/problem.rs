@@ -27,8 +27,10 @@ pub struct Problem {
     pub details: Vec<String>,
     /// What to do.
     pub help: Vec<String>,
-    /// The name of the setting, if neither Kafka nor ketcd has one of that name.
-    pub(super) unknown_key: Option<String>,
+    /// The setting that the headline begins with. `None` if the problem concerns a whole file, line or listener.
+    pub(super) key: Option<String>,
+    /// Whether neither Kafka nor ketcd has a setting called `key`.
+    pub(super) is_unknown: bool,
 }
 
 impl Problem {
@@ -39,14 +41,15 @@ impl Problem {
             place: None,
             details: Vec::new(),
             help: Vec::new(),
-            unknown_key: None,
+            key: None,
+            is_unknown: false,
         }
     }
 
     /// `key` is unknown, and was written as `shown`.
     pub(super) fn unknown(key: &str, shown: &str, severity: Severity) -> Self {
         let headline = format!("{shown} is not a key of Kafka or ketcd");
-        Self { severity, unknown_key: Some(key.to_owned()), ..Self::error(headline) }
+        Self { severity, is_unknown: true, ..Self::error(headline).about(key) }
     }
 
     pub fn warning(headline: impl Into<String>) -> Self {
@@ -56,6 +59,11 @@ impl Problem {
     /// An error if it matters, else a warning.
     pub(super) fn error_if(matters: bool, headline: impl Into<String>) -> Self {
         if matters { Self::error(headline) } else { Self::warning(headline) }
+    }
+
+    pub(super) fn about(mut self, key: &str) -> Self {
+        self.key = Some(key.to_owned());
+        self
     }
 
     pub(super) fn at(mut self, place: &Origin) -> Self {

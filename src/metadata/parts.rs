@@ -1,4 +1,4 @@
-//! Where the parts of an adoption meet before their cluster exists: keys beside its prefix, `PREFIX#parts/LEASE/CHUNK`.
+//! Where the parts of an adoption meet before their cluster exists: in keys beside the cluster's prefix ([`Keys::parts`]).
 //!
 //! A part ends with the lease of the process that has locked its directories, so none describes files that have long changed.
 
@@ -37,8 +37,8 @@ impl StoredCluster {
 
         let (lease, _) = self.connector.grant(TIME_TO_LIVE).await?;
         for (number, chunk) in part.chunks(CHUNK_BYTES).enumerate() {
-            let key = format!("{}{lease:x}/{number:06}", self.keys_of_parts().prefix());
-            self.submit(GuardedTxn::new("part of an adoption").put_leased(key.into(), chunk.to_vec(), lease))
+            let key = self.keys.part_chunk(lease, number);
+            self.submit(GuardedTxn::new("part of an adoption").put_leased(key, chunk.to_vec(), lease))
                 .await?;
             self.renew_part(PartLease(lease)).await;
         }
@@ -59,8 +59,8 @@ impl StoredCluster {
     /// All parts. One that is being published lacks its end.
     pub async fn parts(&self) -> Result<Vec<Vec<u8>>, MetadataError> {
         let mut parts: BTreeMap<Vec<u8>, Vec<u8>> = BTreeMap::new();
-        for entry in load(&self.connector, &self.keys_of_parts()).await?.entries {
-            let lease = entry.key.rsplit(|byte| *byte == b'/').nth(1).unwrap_or_default();
+        for entry in load(&self.connector, &self.keys.parts()).await?.entries {
+            let lease = Keys::lease_of_part_chunk(&entry.key);
             if let Change::Put { value, .. } = entry.change {
                 parts.entry(lease.to_vec()).or_default().extend(value);
             }
@@ -77,9 +77,5 @@ impl StoredCluster {
     pub async fn last_incarnation(&self, broker: BrokerId) -> Result<Option<Uuid>, MetadataError> {
         let (stored, _) = self.connector.read(self.keys.bytes(&Key::BrokerLast(broker))).await?;
         stored.map(|stored| Ok(stored.decode::<BrokerLastValue>()?.value.incarnation)).transpose()
-    }
-
-    fn keys_of_parts(&self) -> Keys {
-        Keys::under(&format!("{}#parts", self.keys.prefix().trim_end_matches('/')))
     }
 }

@@ -19,6 +19,27 @@ const BATCH_MAX: usize = 100;
 /// How often, and at which interval, a broker is asked until it shows new partitions. Apache Kafka responds before it shows them.
 const POLLS: (usize, Duration) = (100, Duration::from_millis(100));
 
+/// Whether the remaining changes of a plan are still sent to the cluster.
+#[derive(PartialEq)]
+enum Progress {
+    Sending,
+    /// Each remaining change gets `why` as its error.
+    GivenUp {
+        why: String,
+    },
+}
+
+impl Progress {
+    fn given_up(error: &AdminError) -> Self {
+        Self::GivenUp { why: format!("not tried, after: {error}") }
+    }
+
+    /// A broken connection ends the run, because each further request would wait for its whole timeout.
+    fn after(error: &AdminError) -> Self {
+        if matches!(error, AdminError::BrokerConn(_)) { Self::given_up(error) } else { Self::Sending }
+    }
+}
+
 /// Makes the changes, and calls `done` after each. With `owners`, the claims of `owner` are stored after each request.
 pub async fn apply_plan(
     peer: &mut BrokerConn,
@@ -30,18 +51,18 @@ pub async fn apply_plan(
 ) {
     let mut edits = Edits::new();
     let mut not_stored = None;
-    let mut lost =
-        validate_topics(peer, plan, present).await.err().map(|error| format!("not tried, after: {error}"));
+    let mut progress = match validate_topics(peer, plan, present).await {
+        Ok(()) => Progress::Sending,
+        Err(error) => Progress::given_up(&error),
+    };
     let mut sent = 0;
     loop {
         let Some(changes) = requests(plan.changes.split_at_mut(sent).1).next() else { break };
         let errors_before = errors(changes);
-        let ids = match &lost {
-            // Each request would wait for its time limit.
-            Some(why) => Err(why.clone()),
-            None => send(peer, changes, owner).await.map_err(|error| {
-                lost =
-                    matches!(error, AdminError::BrokerConn(_)).then(|| format!("not tried, after: {error}"));
+        let ids = match &progress {
+            Progress::GivenUp { why } => Err(why.clone()),
+            Progress::Sending => send(peer, changes, owner).await.map_err(|error| {
+                progress = Progress::after(&error);
                 error.to_string()
             }),
         };
@@ -51,13 +72,12 @@ pub async fn apply_plan(
                 owners.after(&mut edits, owner, change, ids.iter().flatten().nth(index).cloned());
             }
         }
-        if lost.is_none() {
+        if progress == Progress::Sending {
             // Edits that were not stored are sent again with the next ones.
             match stored::write(peer, &edits).await {
                 Ok(()) => edits.clear(),
                 Err(error) => {
-                    lost = matches!(error, AdminError::BrokerConn(_))
-                        .then(|| format!("not tried, after: {error}"));
+                    progress = Progress::after(&error);
                     not_stored = Some(error);
                 }
             }
@@ -65,7 +85,7 @@ pub async fn apply_plan(
         changes.iter().for_each(&mut done);
 
         sent += changes.len();
-        if lost.is_none() && errors(changes) > errors_before {
+        if progress == Progress::Sending && errors(changes) > errors_before {
             hold_back_dependents(&mut plan.changes, sent);
         }
     }

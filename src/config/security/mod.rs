@@ -66,7 +66,7 @@ impl Keys<'_> {
         match JaasConfig::parse(&text?) {
             Ok(entry) => Some(entry),
             Err(why) => {
-                problems.push(self.problem(name, format!("{name} {why}")).help(help));
+                problems.push(self.problem(name, format!("{name} {why}")).about(name).help(help));
                 None
             }
         }
@@ -104,7 +104,7 @@ impl Keys<'_> {
             match Mechanism::named(&name) {
                 Some(mechanism) => mechanisms.push(mechanism),
                 None => problems.push(unsupported(
-                    self.problem(key, format!("{key} has {name}, which ketcd does not support")),
+                    self.problem(key, format!("{key} has {name}, which ketcd does not support")).about(key),
                     &Mechanism::ALL,
                 )),
             }
@@ -149,8 +149,11 @@ pub(super) fn of_listener(
     let principals = MappingRules::parse(&rules).unwrap_or_else(|why| {
         let key = "ssl.principal.mapping.rules";
         let example = "RULE:^CN=([^,]+).*$/$1/,DEFAULT";
-        problems
-            .push(keys.problem(key, format!("{key} is malformed: {why}")).help(format!("{key}={example}")));
+        problems.push(
+            keys.problem(key, format!("{key} is malformed: {why}"))
+                .about(key)
+                .help(format!("{key}={example}")),
+        );
         MappingRules::default()
     });
     ListenerSecurity { tls, principals, sasl: protocol.has_sasl().then(|| keys.sasl(problems)) }
@@ -182,12 +185,14 @@ fn broker_credentials(keys: &Keys<'_>, problems: &mut Vec<Problem>) -> Option<Cr
         Mechanism::named(&mechanism).filter(|mechanism| Mechanism::BETWEEN_BROKERS.contains(mechanism));
     let Some(mechanism) = named else {
         let what = format!("{key} = {mechanism:?}, which ketcd does not support");
-        problems.push(unsupported(keys.problem(key, what), &Mechanism::BETWEEN_BROKERS));
+        problems.push(unsupported(keys.problem(key, what).about(key), &Mechanism::BETWEEN_BROKERS));
         return None;
     };
     if !keys.list("sasl.enabled.mechanisms").iter().any(|enabled| enabled == mechanism.name()) {
         let what = format!("{key} = {} is not one of sasl.enabled.mechanisms", mechanism.name());
-        problems.push(keys.problem(key, what).help("add it there, or other brokers cannot authenticate"));
+        problems.push(
+            keys.problem(key, what).about(key).help("add it there, or other brokers cannot authenticate"),
+        );
     }
     let before = problems.len();
     let config = keys.jaas(mechanism, problems);
@@ -256,6 +261,7 @@ pub(super) fn initial_users(
             }
             _ => problems.push(
                 Problem::error_if(has_sasl, format!("{key} has an entry that is not NAME=PASSWORD"))
+                    .about(key)
                     .at(&settings.origin(key))
                     .help(format!("{key}=admin=${{file:/run/secrets/admin}}")),
             ),

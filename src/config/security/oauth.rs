@@ -36,7 +36,9 @@ impl Keys<'_> {
             return None;
         };
         if !["file:", "http://", "https://"].iter().any(|scheme| url.starts_with(scheme)) {
-            problems.push(self.problem(key, format!("{key} = {url:?} is not a file:, http: or https: URL")));
+            problems.push(
+                self.problem(key, format!("{key} = {url:?} is not a file:, http: or https: URL")).about(key),
+            );
         }
         Some(url)
     }

@@ -28,7 +28,8 @@ pub fn check(settings: &Settings, keys: &BrokerConfig, problems: &mut Vec<Proble
     let mut unused = Unused::default();
     let of_all = Used::new(keys);
     for problem in problems.iter_mut() {
-        let meant = problem.unknown_key.as_deref().and_then(|name| BROKER_KEYS.misspelt(name));
+        let meant =
+            problem.key.as_deref().filter(|_| problem.is_unknown).and_then(|name| BROKER_KEYS.misspelt(name));
         if meant.is_some_and(|name| of_all.protects(name)) {
             problem.severity = Severity::Error;
         }
@@ -83,7 +84,7 @@ impl Unused {
         if let Some(reason) = reason {
             self.0.entry(reason.to_owned()).or_default().push(format!("{name} ({})", setting.origin));
         } else if let Support::Refused(hint) = key.tier {
-            let problem = Problem::error(format!("{} is refused", shown(name, key, &text)));
+            let problem = Problem::error(format!("{} is refused", shown(name, key, &text))).about(name);
             problems.push(problem.at(&setting.origin).help(hint));
         }
     }

@@ -59,7 +59,8 @@ impl Reader<'_> {
 
     fn not_a_value(&mut self, name: &str, origin: &Origin) {
         let problem =
-            Problem::error(format!("{name} is neither a text, a number, a boolean nor a list of these"));
+            Problem::error(format!("{name} is neither a text, a number, a boolean nor a list of these"))
+                .about(name);
         self.problems.push(problem.at(origin).help("write times and dates as texts in quotes"));
     }
 }

@@ -283,6 +283,21 @@ impl Keys {
         prefix
     }
 
+    /// The keys in which the brokers of an adoption publish their parts, `PREFIX#parts/LEASE/CHUNK`. They lie beside the cluster's prefix, because the cluster does not exist yet.
+    pub(crate) fn parts(&self) -> Self {
+        Self::under(&format!("{}#parts", self.prefix.trim_end_matches('/')))
+    }
+
+    /// Encodes the key of one chunk of a part. The chunks of a part sort by their number.
+    pub(crate) fn part_chunk(&self, lease: i64, number: usize) -> Vec<u8> {
+        format!("{}{lease:x}/{number:06}", self.parts().prefix).into_bytes()
+    }
+
+    /// Returns the lease in a key of [`Keys::part_chunk`], which all chunks of one part share.
+    pub(crate) fn lease_of_part_chunk(key: &[u8]) -> &[u8] {
+        key.rsplit(|byte| *byte == b'/').nth(1).unwrap_or_default()
+    }
+
     /// Decodes a key.
     pub fn parse(&self, bytes: &[u8]) -> Result<Key, KeyError> {
         let text = std::str::from_utf8(bytes).ok().and_then(|text| text.strip_prefix(&self.prefix));
