@@ -1,6 +1,11 @@
-//! What a broker that has lost etcd tells its clients, and which roles it gives up (rules L12, L16, L17). Pure.
+//! Decides what a broker that has lost etcd tells its clients, and which roles it gives up
+//! (rules L12, L16, L17). This module does no I/O.
 //!
-//! Its image no longer changes, so it would name itself as the leader for ever, and clients believe the broker that they are connected to.
+//! The metadata image of such a broker no longer changes. The broker may be *deposed*, which means that its
+//! registration has ended and other brokers have taken over its partitions. It would still name itself as the
+//! leader for ever, and clients believe the broker to which they are connected. So it corrects its image with
+//! the leaders that other brokers name.
+//!
 //! If etcd is down for all brokers, no leader epoch rises, and nothing is corrected.
 
 use std::sync::Arc;
@@ -12,39 +17,48 @@ use ketcd_client::inter_broker::Leaders;
 use ketcd_client::reports::LinkReport;
 use ketcd_metadata::image::{ClusterImage, PartitionImage, ReplicaEntry};
 
-/// How long the watch may be behind that of all other brokers before the link is tested.
+/// How long this broker's image may be behind the images of all other brokers before it tests its link to
+/// etcd.
 const BEHIND_MAX: Duration = Duration::from_secs(2);
 
 /// What a broker without etcd does about its session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SessionStep {
     Keep,
-    /// Renewals whose responses were lost may keep the lease alive in etcd, and until its end nobody takes writes with acks=1.
+    /// Give up the session. Renewals whose responses were lost may keep the lease alive in etcd, and until
+    /// the lease ends, no broker accepts writes with `acks=1` for the partitions that this broker leads.
     Resign,
+    /// Test whether large requests reach etcd, and give up the session if only small requests do.
     ResignIfLargeRequestsFail,
 }
 
 /// One outage of etcd, as one broker sees it.
 #[derive(Debug, Default)]
 pub struct EtcdOutage {
-    /// etcd extends all leases when it returns. So after an outage for all, the brokers that are back first prove nothing.
+    /// Whether another broker has reported that it lacks etcd too. etcd extends all leases when it returns,
+    /// so after an outage for all brokers, it proves nothing that some of them are back earlier than this
+    /// one.
     affects_others: bool,
+    /// Since when this broker has been fenced.
     fenced_since: Option<Duration>,
+    /// Since when this broker's image has been behind the images of all brokers that respond.
     behind_since: Option<Duration>,
 }
 
-/// What a broker knows in one round of an outage.
+/// What a broker knows at one of its periodic checks during an outage of etcd.
 #[derive(Debug, Clone, Copy)]
 pub struct OutageRound<'r> {
+    /// Whether this broker is fenced, for example because the deadline of its session has passed (rule E6).
     pub is_fenced: bool,
-    /// The revision of its image.
+    /// The etcd revision of this broker's metadata image.
     pub revision: i64,
-    /// Those of the brokers that respond.
+    /// The reports of the other brokers that respond.
     pub reports: &'r [LinkReport],
     pub session_ttl: Duration,
 }
 
 impl EtcdOutage {
+    /// Notes what the broker knows now, and returns what it should do about its session (rule L17).
     pub fn observe(&mut self, round: OutageRound<'_>, now: Duration) -> SessionStep {
         self.affects_others |= round.reports.iter().any(|report| !report.has_etcd);
         let is_behind =
@@ -57,7 +71,7 @@ impl EtcdOutage {
         if round.reports.is_empty() {
             SessionStep::Keep
         } else if is_alone && has_lasted(self.fenced_since, round.session_ttl / 10) {
-            // The margin of rule E6 has passed too, so the lease has had its whole time.
+            // The safety margin of rule E6 has passed too, so the whole TTL of the lease is over.
             SessionStep::Resign
         } else if !round.is_fenced && has_lasted(self.behind_since, BEHIND_MAX) {
             SessionStep::ResignIfLargeRequestsFail
@@ -67,17 +81,18 @@ impl EtcdOutage {
     }
 }
 
-/// Whether the roles of a broker still come from an image without its newest registration. Others may have taken them over.
+/// Returns whether a broker's roles still come from an image that lacks its newest registration. Other
+/// brokers may have taken those roles over.
 pub fn has_roles_of_ended_session(registered: BrokerEpoch, applied: BrokerEpoch) -> bool {
     registered != applied && !mutated(Mutation::L12BeforeImage)
 }
 
-/// The metadata of another broker.
+/// What another broker reports about its metadata.
 #[derive(Debug, Clone)]
 pub struct PeerMetadata {
-    /// It contains all changes up to this revision.
+    /// The etcd revision up to which the other broker's metadata contains all changes.
     pub revision: i64,
-    /// Whether this broker is registered there.
+    /// Whether this broker is registered according to the other broker's metadata.
     pub is_registered: bool,
     pub leaders: Leaders,
 }
@@ -85,15 +100,16 @@ pub struct PeerMetadata {
 /// Why a broker does not trust its image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outdated {
-    /// Another broker knows later leaders.
+    /// Another broker knows leaders of later epochs.
     Behind,
-    /// Another broker has seen the end of this one's registration.
+    /// Another broker has seen this broker's registration end.
     Deposed,
-    /// Its session has ended, and no other broker tells it the leaders.
+    /// This broker's session has ended, and no other broker tells it who leads.
     Isolated,
 }
 
-/// An outdated image with the leaders that other brokers name. No change in etcd is computed from it.
+/// An outdated metadata image, corrected with the leaders that other brokers name. No change in etcd is ever
+/// computed from it.
 #[derive(Debug)]
 pub struct CorrectedImage {
     pub image: Arc<ClusterImage>,
@@ -101,14 +117,18 @@ pub struct CorrectedImage {
     lost: Vec<BrokerId>,
 }
 
-/// Whether a fenced broker may be on the wrong side of a split: no broker that it reaches has etcd, and they are no majority with it. Fewer
-/// lost brokers have more likely died in an outage of etcd, and service goes on.
+/// Returns whether a fenced broker may be on the minority side of a network partition. That is the case if
+/// none of the brokers that it has `reached` has etcd, and together with them it has no majority.
+///
+/// `lost` is the number of brokers that it cannot reach. If they are a minority, they have more likely died
+/// during an outage of etcd, and the broker keeps serving.
 pub fn may_be_isolated(reached: &[Option<LinkReport>], lost: usize) -> bool {
     lost > reached.len() && !reached.iter().flatten().any(|report| report.has_etcd)
 }
 
 impl CorrectedImage {
-    /// `None` if nothing speaks against `own`. `lost` are the brokers that may have taken over unnoticed.
+    /// Corrects the image `own` of the broker `me` with the metadata of `peer`. `lost` lists the unreachable
+    /// brokers that may have taken over unnoticed. Returns `None` if there is no reason to distrust `own`.
     pub fn new(
         own: &ClusterImage,
         me: BrokerId,
@@ -139,14 +159,14 @@ impl CorrectedImage {
         why.map(|why| Self { image: Arc::new(image), why, lost: lost.to_vec() })
     }
 
-    /// The state from which a replica takes its role: `state`, but without a leader if that is in doubt. The epochs stay, so the role begins
-    /// again if the doubt ends.
+    /// Returns the partition state from which a replica takes its role. It equals `state`, but has no leader
+    /// if the leader is in doubt. The epochs are unchanged, so the same role begins again if the doubt ends.
     pub fn role_state(&self, topic: TopicId, index: i32, state: &Arc<PartitionImage>) -> Arc<PartitionImage> {
         let is_replaced = self
             .image
             .partition(topic, index)
             .is_some_and(|corrected| corrected.leader_epoch > state.leader_epoch);
-        // A follower's role ends too, or the consumers that read from it would wait for ever.
+        // A follower's role ends too. Otherwise the consumers that read from it would wait for ever.
         if is_replaced || has_candidate_among(state, &self.lost) {
             Arc::new(PartitionImage { leader: None, ..PartitionImage::clone(state) })
         } else {
@@ -159,7 +179,8 @@ fn has_candidate_among(state: &PartitionImage, brokers: &[BrokerId]) -> bool {
     state.isr.iter().chain(&state.elr).any(|entry| brokers.contains(&entry.id))
 }
 
-/// Copies the controller, and the leaders of later epochs. Returns whether there are any of those.
+/// Copies the controller from `leaders` into `image`, and each partition leader that has a later epoch.
+/// Returns whether there was such a leader.
 fn adopt_leaders(image: &mut ClusterImage, me: BrokerId, leaders: &Leaders) -> bool {
     image.controller = leaders.controller.zip(image.controller.map(|(_, epoch)| epoch));
 
@@ -219,7 +240,8 @@ mod tests {
         leader_now(&corrected.image, corrected.image.partition(topic(), 0).unwrap())
     }
 
-    /// The step after two rounds that are three seconds apart. `has_etcd` is what another broker reports in each.
+    /// Returns the step after two rounds that are three seconds apart. `has_etcd` is what another broker
+    /// reports in each round.
     fn step_after(is_fenced: bool, revision: i64, has_etcd: [bool; 2]) -> SessionStep {
         let mut outage = EtcdOutage::default();
         let mut observe = |has_etcd, now| {

@@ -1,4 +1,5 @@
-//! The queue of partitions whose ISR may have to change, and the partitions that health reports must check.
+//! The queues through which partitions ask their broker for work: a check of the ISR, a repair, a look from
+//! the health report, or a new application of the metadata image.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -9,7 +10,8 @@ use tokio::sync::Notify;
 
 use super::Partition;
 
-/// A set of partitions in the order of the metadata: a transaction then changes adjacent ones, which is cheaper for every broker to apply.
+/// A queue of partitions that holds each partition once, ordered by topic id and index as in the metadata. An
+/// etcd transaction then changes adjacent partitions, which is cheaper for every broker to apply.
 #[derive(Default)]
 pub struct PartitionSet {
     partitions: Mutex<BTreeMap<(TopicId, i32), Weak<Partition>>>,
@@ -31,7 +33,8 @@ impl PartitionSet {
             .collect()
     }
 
-    /// As [`PartitionSet::take`], but waits until there is one. Cancel safe.
+    /// Waits until the set has a partition, and then removes and returns up to `most` partitions. This method
+    /// is cancel safe.
     pub async fn next(&self, most: usize) -> Vec<Arc<Partition>> {
         loop {
             let taken = self.take(most);
@@ -49,7 +52,7 @@ impl PartitionSet {
         }
     }
 
-    /// The partitions, which stay in the set.
+    /// Returns all partitions without removing them from the set.
     pub fn all(&self) -> Vec<Arc<Partition>> {
         let mut partitions = self.partitions.lock();
         partitions.retain(|_, one| one.strong_count() > 0);
@@ -60,24 +63,29 @@ impl PartitionSet {
 /// The work that partitions request from their broker, so that it need not poll all of them.
 #[derive(Default)]
 pub struct PartitionEvents {
-    /// Partitions that clients use: they are checked first.
+    /// Partitions whose state in etcd may have to change, and that clients use or that are going offline. The
+    /// broker checks them first.
     pub busy: PartitionSet,
-    /// Unused partitions: they are checked when there is time.
+    /// Unused partitions whose state in etcd may have to change. The broker checks them when it has time.
     pub idle: PartitionSet,
-    /// Partitions that since the start were offline or cut off, waited long for a follower, or had a newer leader epoch than etcd.
+    /// Partitions that the health report must look at. At some time since the broker started, each of them
+    /// was offline, was cut off from its followers, waited long for a follower, or had a newer leader epoch
+    /// than etcd.
     pub troubled: PartitionSet,
-    /// Replicas that need a repair: they are offline because of their records, or must copy their logs again (rule F9).
+    /// Replicas that need a repair, because they are offline with missing or damaged records, or must copy
+    /// their logs again (rule F9).
     pub to_repair: PartitionSet,
     roles: Notify,
 }
 
 impl PartitionEvents {
-    /// Requests that the newest image is applied again, for example because a replica went offline or came back online.
+    /// Asks the broker to apply the newest metadata image again, for example because a replica went offline
+    /// or came back online.
     pub fn request_roles(&self) {
         self.roles.notify_one();
     }
 
-    /// Waits for [`PartitionEvents::request_roles`].
+    /// Waits until [`PartitionEvents::request_roles`] is called.
     pub async fn roles_requested(&self) {
         self.roles.notified().await;
     }

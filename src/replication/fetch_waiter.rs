@@ -1,8 +1,9 @@
-//! Fetches that wait for changes of partitions (Kafka's purgatory).
+//! Lets fetches wait for changes of partitions, as Kafka's purgatory does.
 //!
-//! Each fetch session has one [`FetchWaiter`], which is registered once with each of its partitions; a fetch without a session has its own
-//! while it waits. Every change adds the partition to the watch's list, as epoll does for files, so that the cost of a fetch depends on the
-//! number of changed partitions only. The waiting task is woken once, when enough bytes are readable.
+//! Each fetch session has one [`FetchWaiter`], which is registered once with each partition of the session. A
+//! fetch without a session has a waiter of its own while it waits. When a partition changes, it adds itself
+//! to the list of each registered waiter, much as a file does with epoll. So the cost of a fetch depends only
+//! on the number of changed partitions. The waiting task is woken once, when enough bytes are readable.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -14,22 +15,24 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
-/// The number of changes for which a [`FetchWaiter`] keeps its memory.
+/// The number of changed partitions for which a [`FetchWaiter`] keeps memory allocated between fetches.
 const KEPT_CHANGES: usize = 48;
-/// The number of fetches for which a partition keeps its memory.
+/// The number of registered fetches for which a partition keeps memory allocated, even if fewer are
+/// registered.
 const KEPT_REGISTRATIONS: usize = 3;
 
-/// The topic of a partition in a fetch: by id since v13, by name before.
+/// Identifies a topic in a Fetch request: by id from version 13 on, and by name in earlier versions.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum TopicKey {
-    /// Fetch v4-12. A request stores each name once.
+    /// The topic's name, in Fetch versions 4 to 12. All partitions of the topic in a request share the
+    /// string.
     Name(Arc<str>),
-    /// Fetch v13+.
+    /// The topic's id, in Fetch version 13 and later.
     Id(TopicId),
 }
 
 impl TopicKey {
-    /// Length of the name.
+    /// Returns the length of the topic's name in bytes, or 0 for a topic id.
     pub fn name_bytes(&self) -> usize {
         match self {
             Self::Name(name) => name.len(),
@@ -38,7 +41,7 @@ impl TopicKey {
     }
 }
 
-/// A partition as the fetch names it.
+/// Identifies a partition in the way that the Fetch request does.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct PartitionKey {
     pub topic: TopicKey,
@@ -48,10 +51,10 @@ pub struct PartitionKey {
 /// Which records a fetch may read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Readable {
-    /// Committed ones: a consumer.
+    /// Only committed records, which is what a consumer reads.
     #[default]
     Committed,
-    /// All: a follower.
+    /// All appended records, which is what a follower reads.
     Appended,
 }
 
@@ -61,12 +64,13 @@ impl Readable {
     }
 }
 
-/// The changed partitions of a fetch, each once, in the order of their first change.
+/// Collects the partitions of a fetch that have changed, and wakes the task that waits for them. Each
+/// partition is listed once, in the order of the first changes.
 #[derive(Debug, Default)]
 pub struct FetchWaiter {
     readable: Readable,
     changes: Mutex<Changes>,
-    /// The task is woken when this many bytes more are readable.
+    /// How many more bytes must become readable before the task is woken.
     lacking_bytes: AtomicI64,
     wake: Notify,
 }
@@ -78,12 +82,12 @@ struct Changes {
 }
 
 impl FetchWaiter {
-    /// A watch without partitions: see [`FetchWaiters::add`].
+    /// Creates a waiter that watches no partitions yet. [`FetchWaiters::add`] registers it with a partition.
     pub fn new(readable: Readable) -> Arc<Self> {
         Arc::new(Self { readable, ..Self::default() })
     }
 
-    /// Adds a changed partition without waking the task.
+    /// Lists `partition` as changed, without waking the task.
     pub fn mark(&self, partition: &PartitionKey) {
         self.mark_all([partition]);
     }
@@ -97,7 +101,7 @@ impl FetchWaiter {
         }
     }
 
-    /// As [`FetchWaiter::mark`], but before all others.
+    /// Puts `partition` at the front of the list of changed partitions, without waking the task.
     pub fn mark_first(&self, partition: &PartitionKey) {
         let mut changes = self.changes.lock();
         if !changes.queued.insert(partition.clone()) {
@@ -106,84 +110,93 @@ impl FetchWaiter {
         changes.order.push_front(partition.clone());
     }
 
-    /// The changed partitions, without removing them from the list.
+    /// Returns the changed partitions without removing them from the list.
     pub fn peek(&self) -> Vec<PartitionKey> {
         self.changes.lock().order.iter().cloned().collect()
     }
 
-    /// The number of changed partitions.
+    /// Returns the number of changed partitions.
     pub fn marked(&self) -> usize {
         self.changes.lock().order.len()
     }
 
-    /// As [`FetchWaiter::take`], but only the first partition.
+    /// Removes and returns the first changed partition. Call this before reading the partition, so that a
+    /// change during the read lists it again.
     pub fn take_first(&self) -> Option<PartitionKey> {
         let mut changes = self.changes.lock();
         let first = changes.order.pop_front()?;
         changes.queued.take(&first)
     }
 
-    /// `bytes` more are readable: wakes the task if these are enough.
+    /// Notes that `bytes` more bytes are readable, and wakes the task if it now has enough.
     fn count_readable(&self, bytes: i64) {
         if self.lacking_bytes.fetch_sub(bytes, Ordering::AcqRel) <= bytes {
             self.wake.notify_one();
         }
     }
 
-    /// Takes the changed partitions. Later changes are returned by the next call: call this first, then read the partitions.
+    /// Removes and returns all changed partitions. Call this before reading them, so that the next call
+    /// returns any partition that changes during the read.
     pub fn take(&self) -> Vec<PartitionKey> {
         let mut changes = self.changes.lock();
         let taken: Vec<_> = changes.order.drain(..).collect();
         changes.queued.clear();
-        // The next changes need no allocation, but a burst does not keep its memory.
+        // Some capacity stays so that the next changes need no allocation, but the memory of a burst is
+        // freed.
         changes.order.shrink_to(KEPT_CHANGES);
         changes.queued.shrink_to(KEPT_CHANGES);
         taken
     }
 
-    /// Sets how many bytes must become readable before the task is woken; 0 for any change. Set 0 before reading the partitions, so that
-    /// changes during the read are not missed.
+    /// Sets how many bytes must become readable before the task is woken. With 0, any new bytes wake it. Set
+    /// 0 before reading the partitions, so that changes during the read are not missed.
     pub fn wake_after(&self, bytes: i64) {
         self.lacking_bytes.store(bytes, Ordering::Release);
     }
 
-    /// Waits until enough bytes are readable, or the role of a partition changes. May return too early: the caller then reads and waits
-    /// again. Wakes one waiting task.
+    /// Waits until enough bytes are readable, or until the role of a partition changes. It may return too
+    /// early, in which case the caller reads and waits again. If several tasks wait, a change wakes only one
+    /// of them.
     pub fn woken(&self) -> Notified<'_> {
         self.wake.notified()
     }
 
-    /// Wakes the tasks that have called [`FetchWaiter::woken`] by now, and no later one.
+    /// Wakes all tasks that have already called [`FetchWaiter::woken`]. A task that calls it later is not
+    /// woken.
     pub fn wake_all(&self) {
         self.wake.notify_waiters();
     }
 
-    /// Wakes another waiting task. For a task that was woken but does not read the changes.
+    /// Wakes one waiting task, or the next task that waits. A task that was woken but does not read the
+    /// changes calls this to pass the wake-up on.
     pub fn wake_next(&self) {
         self.wake.notify_one();
     }
 }
 
-/// The fetches that watch one partition, by the address of their waiter. A registration keeps that address from being used again.
+/// The fetches that watch one partition, keyed by the address of their [`FetchWaiter`]. Each entry holds a
+/// weak reference to the waiter, which keeps that address from being reused.
 #[derive(Debug, Default)]
 pub struct FetchWaiters(Mutex<HashMap<usize, Registration>>);
 
 #[derive(Debug)]
 struct Registration {
     watch: Weak<FetchWaiter>,
-    /// The name that this fetch has for the partition.
+    /// The key by which this fetch names the partition.
     partition: PartitionKey,
 }
 
 impl FetchWaiters {
-    /// Adds changes of this partition to `watch`, under the name `partition`, until the watch is dropped. On average, the cost does not
-    /// depend on the number of other fetches.
+    /// Registers `watch` with this partition until `watch` is dropped. Each change of the partition is listed
+    /// there under the key `partition`. On average, the cost of this call does not depend on the number of
+    /// other fetches.
     #[inline]
     pub fn add(&self, watch: &Arc<FetchWaiter>, partition: &PartitionKey) {
         let mut watches = self.0.lock();
         if watches.len() == watches.capacity() {
             watches.retain(|_, other| other.watch.strong_count() > 0);
-            // The next search is due when the number has doubled.
+            // With this much room, the next search for dropped waiters comes only when the number of entries
+            // has doubled.
             let count = watches.len();
             watches.reserve(count);
         }
@@ -192,7 +205,8 @@ impl FetchWaiters {
         watches.entry(Arc::as_ptr(watch).addr()).or_insert_with(new);
     }
 
-    /// Marks this partition as changed for the fetches that `concerns` returns true for, and tells them with `tell`.
+    /// Lists this partition as changed in each waiter for whose kind `concerns` returns true, and then calls
+    /// `tell` with that waiter.
     fn changed(&self, concerns: impl Fn(Readable) -> bool, tell: impl Fn(&FetchWaiter)) {
         let mut watches = self.0.lock();
         let registered = watches.len();
@@ -205,18 +219,20 @@ impl FetchWaiters {
             true
         });
 
-        // A table that a burst has left behind would slow down each change.
+        // A large table that is left over from a burst of fetches would slow down each change.
         if watches.capacity() > 8 * registered.max(KEPT_REGISTRATIONS) {
             watches.shrink_to(2 * registered);
         }
     }
 
-    /// `bytes` more are readable for the fetches of this kind.
+    /// Tells the fetches of the kind `readable` that they can read `bytes` more bytes.
     pub fn grew(&self, readable: Readable, bytes: i64) {
         self.changed(|of| of == readable, |watch| watch.count_readable(bytes));
     }
 
-    /// The high watermark changed. Followers see it at their next fetch, or immediately with `wake`.
+    /// Tells the fetches of followers that the high watermark or the log start offset has changed. With
+    /// `wake`, waiting fetches are woken at once. Otherwise the followers learn of the change with their next
+    /// response.
     pub fn offsets_changed(&self, wake: bool) {
         self.changed(
             |of| of == Readable::Appended,
@@ -228,12 +244,12 @@ impl FetchWaiters {
         );
     }
 
-    /// Records of the bucket have arrived, or will not: wakes the consumers.
+    /// Wakes the fetches of consumers, because a download from the bucket has finished or failed.
     pub fn downloaded(&self) {
         self.changed(|of| of == Readable::Committed, FetchWaiter::wake_next);
     }
 
-    /// The role changed: wakes every fetch.
+    /// Wakes every fetch, because the role of this replica has changed.
     pub fn role_changed(&self) {
         self.changed(|_| true, FetchWaiter::wake_next);
     }

@@ -1,39 +1,70 @@
-//! The follower's decisions: fetch position, truncation offset and high watermark (rules F1 to F8). Pure.
+//! Decides where a follower fetches, where it truncates its log, and what its high watermark is
+//! (rules F1 to F8). This module does no I/O.
+//!
+//! Each fetch carries the follower's log end offset and its last leader epoch. The leader compares them with
+//! its own log, and answers with a *diverging epoch* instead of records if the logs differ. The follower then
+//! truncates its log and fetches again (KIP-101, KIP-279).
+//!
+//! # Example
+//!
+//! After two quick failovers, the logs have records of these leader epochs:
+//!
+//! | offsets | 0 to 9 | 10 to 14 | 15 to 19 | 20 to 24 | 25 to 29 |
+//! |---|---|---|---|---|---|
+//! | leader | 1 | 2 | 2 | 4 | 4 |
+//! | follower | 1 | 1 | 3 | 3 | |
+//!
+//! 1. The follower fetches from offset 25 with epoch 3 ([`position`]). The leader never had epoch 3, so it
+//!    answers that epoch 2 ends at offset 20 ([`divergence`]).
+//! 2. The follower never had epoch 2, so it truncates to offset 15, where its own epoch 1 ends
+//!    ([`truncation`]).
+//! 3. The follower fetches from offset 15 with epoch 1. The leader answers that epoch 1 ends at offset 10,
+//!    and the follower truncates to that offset.
+//! 4. The fetch from offset 10 with epoch 1 agrees with the leader's log, and gets records.
 
 use ketcd_base::types::mutation::{Mutation, mutated};
 use ketcd_base::types::{LeaderEpoch, Offset};
 use ketcd_log::Diverged;
 
-/// The leader epochs of a log.
+/// A log's end offset and its history of leader epochs.
 pub trait EpochLog {
     fn log_end(&self) -> Offset;
-    /// The epoch of the last record, or the newest epoch that began after it; `None` if the log never had an epoch.
+    /// Returns the epoch of the last record, or the newest epoch that began after that record. Returns `None`
+    /// if the log never had an epoch.
     fn latest_epoch(&self) -> Option<LeaderEpoch>;
-    /// The largest epoch that is not above `epoch`, and its end offset (`LeaderEpochFileCache.endOffsetFor`); `None` if `epoch` is
-    /// above all epochs of the log. For an epoch below all, returns that epoch and the start offset of the first one.
+    /// Returns the largest epoch of the log that is not above `epoch`, and the offset at which it ends
+    /// (`LeaderEpochFileCache.endOffsetFor` in Kafka).
+    ///
+    /// Returns `None` if `epoch` is above all epochs of the log. If `epoch` is below all of them, returns
+    /// `epoch` itself and the start offset of the log's first epoch.
     fn end_offset_for(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)>;
 }
 
-/// The position of a fetch.
+/// The position from which a follower fetches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FetchPosition {
-    /// The log end.
+    /// The follower's log end offset.
     pub offset: Offset,
-    /// The epoch of the record before it; `None` for an empty log.
+    /// The latest leader epoch in the follower's log, or `None` if the log never had an epoch.
     pub last_fetched_epoch: Option<LeaderEpoch>,
 }
 
-/// The position of the next fetch. The leader returns records only if both logs agree up to this position (rule F1).
+/// Returns the position of the follower's next fetch. The leader returns records only if both logs agree up
+/// to this position (rule F1).
 pub fn position(log: &impl EpochLog) -> FetchPosition {
     FetchPosition { offset: log.log_end(), last_fetched_epoch: log.latest_epoch() }
 }
 
-/// Where the log of a follower that fetches `from` diverges from the leader's (rule L10): the epoch, and its end offset in the
-/// leader's log. `None` if it does not diverge, or if the request has no epoch. A follower that diverges gets no records, and its
-/// position does not move the high watermark (rule L3).
+/// Checks on the leader whether the log of a follower that fetches at `from` diverges from the leader's log
+/// (rule L10). A follower that diverges gets no records, and its position does not move the high watermark
+/// (rule L3).
 ///
-/// An epoch above all epochs of the leader diverges at the leader's log end. Kafka returns OFFSET_OUT_OF_RANGE there. Between brokers
-/// this cannot happen: the leader has begun its epoch, and no follower fetches in it with records of a later epoch (rule F7).
+/// Returns the diverging epoch and its end offset in the leader's log. Returns `None` if the logs agree, or
+/// if the request has no epoch.
+///
+/// An epoch above all epochs of the leader diverges at the leader's log end, where Kafka returns
+/// `OFFSET_OUT_OF_RANGE`. That case cannot occur between brokers: the leader has begun its epoch, and no
+/// follower fetches in that epoch with records of a later one (rule F7).
 #[inline]
 pub fn divergence(leader: &impl EpochLog, from: FetchPosition) -> Option<(LeaderEpoch, Offset)> {
     if mutated(Mutation::L10NoDivergence) {
@@ -47,19 +78,25 @@ pub fn divergence(leader: &impl EpochLog, from: FetchPosition) -> Option<(Leader
     (epoch < last || (end < from.offset && !mutated(Mutation::F2OneRound))).then_some((epoch, end))
 }
 
-/// The truncation of a follower's log. It is applied even if [`Truncation::to`] is the log end: this removes an epoch that began
-/// there without a record, which would diverge again at the next fetch. Below the log start, the log is emptied and restarts at
-/// [`Truncation::to`].
+/// Says where a follower must truncate its log.
+///
+/// The caller must apply it even if [`Truncation::to`] is the log end. That removes an epoch which began
+/// there without a record, and which would otherwise diverge again at the next fetch. If `to` is below the
+/// log start offset, the log is emptied and restarts at `to`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Truncation {
-    /// The new log end.
+    /// The new log end offset.
     pub to: Offset,
-    /// The new end is below this replica's high watermark: without an unclean election this breaks the invariants (rule F3).
+    /// Whether the new end is below this replica's high watermark. Unless there was an unclean election, that
+    /// means that an invariant of replication is broken (rule F3).
     pub below_high_watermark: bool,
 }
 
-/// Computes the truncation by epoch, never by high watermark (rule F2). `diverging`: the diverging epoch and its end offset in the
-/// leader's log. Several rounds of fetch and truncation may be needed (KIP-279).
+/// Computes where a follower truncates its log. The result depends on the leader epochs, never on the high
+/// watermark (rule F2).
+///
+/// `diverging` is the leader's answer: the diverging epoch, and its end offset in the leader's log. Several
+/// rounds of fetching and truncating may be needed (KIP-279).
 pub fn truncation(
     log: &impl EpochLog,
     high_watermark: Offset,
@@ -68,20 +105,24 @@ pub fn truncation(
     let (epoch, leader_end) = diverging;
     let to = match log.end_offset_for(epoch) {
         _ if mutated(Mutation::F2ToHighWatermark) => high_watermark,
-        // All records here have earlier epochs, or the log has no epochs.
+        // All records of this log have earlier epochs, or the log has no epochs.
         None => leader_end,
         Some((known, end)) if known == epoch => end.min(leader_end),
-        // This log does not have the leader's epoch: truncate to the end of the epoch before it. The next fetch compares again.
+        // This log never had the diverging epoch, so it is truncated to the end of the epoch before that. The
+        // next fetch compares the logs again.
         Some((_, end)) => end,
     };
     let to = to.min(log.log_end());
     Truncation { to, below_high_watermark: to < high_watermark }
 }
 
-/// Whether the records that the leader of `epoch` lacks may have been acknowledged (rule F3). The first of them was written in `written_in`.
+/// Decides whether the records that a follower has and the leader of `epoch` lacks may have been acknowledged
+/// (rule F3). The first of these records was written in the epoch `written_in`, and `is_committed` says
+/// whether it is below the follower's high watermark.
 ///
-/// The leader of `doubtful_epoch` may have lacked such records. That they are not committed here then proves nothing:
-/// a follower's high watermark lags, and a power failure lowers it.
+/// `doubtful_epoch` is the last epoch whose leader may have lacked acknowledged records. Records from before
+/// that epoch may have been acknowledged even if they are not committed here, because a follower's high
+/// watermark lags, and a power failure lowers it.
 pub fn diverged(
     written_in: Option<LeaderEpoch>,
     is_committed: bool,
@@ -90,37 +131,40 @@ pub fn diverged(
 ) -> Diverged {
     match doubtful_epoch {
         Some(election) if written_in < Some(election) => Diverged::MaybeAcknowledged { election },
-        // An earlier version does not record its unclean elections.
+        // An earlier version of ketcd does not record its unclean elections.
         _ if is_committed => Diverged::MaybeAcknowledged { election: epoch },
         _ => Diverged::Uncommitted { epoch },
     }
 }
 
-/// The high watermark of a follower (rule F6).
+/// Returns a follower's high watermark: the leader's high watermark, limited to the follower's log end offset
+/// (rule F6).
 pub fn high_watermark(leaders: Offset, log_end: Offset) -> Offset {
     leaders.min(log_end)
 }
 
-/// What to do if the fetch position is outside of the leader's log (rule F8).
+/// What a follower does if its fetch position is outside the leader's log (rule F8).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OutOfRange {
-    /// The leader's log begins after this log's end, or this log is empty and lacks records that the leader has before its start: empty this
-    /// log and restart there.
+    /// Empty the log, and restart it at this offset, where the leader's log starts. Either the follower's log
+    /// ends before this offset, or it never had a record and begins after this offset.
     StartAt(Offset),
-    /// The leader's log ends before this one: truncate to its end, then fetch again. Below this replica's high watermark this breaks
-    /// the invariants (rule F3).
+    /// Truncate the log to this offset, where the leader's log ends, and fetch again. If the offset is below
+    /// the follower's high watermark, an invariant of replication is broken (rule F3).
     TruncateTo(Offset),
-    /// Neither: fetch again.
+    /// Fetch again without a change, because the position is within the leader's log.
     Retry,
 }
 
-/// Whether a follower's log never had a record, but begins after the leader's: it lacks the leader's first records, and must not join the
-/// ISR without them (rule F8). A log that retention emptied has the epoch of its last record.
+/// Returns whether a follower's log never had a record, but begins after the leader's log start. Such a
+/// follower lacks the leader's first records, and must not join the ISR without them (rule F8). A log that
+/// retention has emptied is not affected, because it keeps the epoch of its last record.
 pub fn begins_too_late(from: FetchPosition, leader_start: Offset) -> bool {
     from.last_fetched_epoch.is_none() && from.offset > leader_start
 }
 
-/// Decides rule F8 from the leader's log start and end.
+/// Decides what a follower does after `OFFSET_OUT_OF_RANGE`, given the start and the end of the leader's log
+/// (rule F8).
 pub fn out_of_range(from: FetchPosition, leader_start: Offset, leader_end: Offset) -> OutOfRange {
     let log_end = from.offset;
     if leader_start > log_end || begins_too_late(from, leader_start) {
@@ -137,7 +181,7 @@ mod tests {
     use super::*;
     use crate::testing::{at, guarded};
 
-    /// The start offsets of epochs, and the log end.
+    /// A model of a log: each leader epoch with its start offset, and the log end offset.
     #[derive(Debug, Clone)]
     struct Epochs(Vec<(i32, i64)>, i64);
 
@@ -168,7 +212,8 @@ mod tests {
         }
     }
 
-    /// Fetches and truncates until both logs agree. Returns the number of truncations and the follower's log end.
+    /// Fetches and truncates until both logs agree. Returns the number of truncations and the follower's log
+    /// end.
     fn reconcile(leader: &Epochs, follower: &mut Epochs, high_watermark: i64) -> (usize, Offset) {
         for round in 0..10 {
             match divergence(leader, position(follower)) {
@@ -238,18 +283,19 @@ mod tests {
         assert_eq!(respond(&leader, 101, 3), Some((3, 100)));
     }
 
-    /// The case N2 of the simulation's scenarios.
+    /// Covers scenario N2 of the simulation.
     #[test]
     fn follower_keeps_common_records_above_its_high_watermark() {
         guarded(&[Mutation::F2ToHighWatermark], || {
-            // The follower led in epoch 3 without a record. All ten records are committed; its high watermark is five.
+            // The follower led in epoch 3 without writing a record. All ten records are committed, but its
+            // high watermark is only 5.
             let leader = Epochs(vec![(2, 0), (4, 10)], 12);
             let mut follower = Epochs(vec![(2, 0), (3, 10)], 10);
             assert_eq!(reconcile(&leader, &mut follower, 5), (1, at(10)));
         });
     }
 
-    /// The case N3 of the simulation's scenarios.
+    /// Covers scenario N3 of the simulation.
     #[test]
     fn follower_truncates_where_its_log_diverges() {
         let leader = Epochs(vec![(1, 0), (3, 10)], 15);
@@ -259,7 +305,7 @@ mod tests {
         assert_eq!(reconcile(&leader, &mut longer, 8), (1, at(10)));
     }
 
-    // N4: KIP-279.
+    // Covers scenario N4 of the simulation (KIP-279).
     #[test]
     fn two_quick_failovers_need_two_truncations() {
         guarded(&[Mutation::F2OneRound], || {
@@ -333,7 +379,8 @@ mod tests {
             Epochs(starts, i64::try_from(records.len()).unwrap())
         }
 
-        /// Two logs with a common prefix; after it they have no common epoch.
+        /// Generates two logs that have a common prefix and no common epoch after it, and the length of that
+        /// prefix.
         fn logs() -> impl Strategy<Value = (Vec<i32>, Vec<i32>, usize)> {
             let runs = || proptest::collection::vec((1..4_i32, 0..4_usize), 0..5);
             (runs(), runs(), runs()).prop_map(|(shared, left, right)| {
@@ -349,7 +396,8 @@ mod tests {
                 let prefix = both.len();
                 let mut follower = both.clone();
                 let mut leader = both;
-                // The two logs never share an epoch here: an epoch has one leader (rule E1).
+                // The two logs share no epoch after the prefix, because an epoch has only one leader
+                // (rule E1).
                 grow(&mut follower, 1, &left);
                 grow(&mut leader, 0, &right);
                 (leader, follower, prefix)
@@ -370,7 +418,11 @@ mod tests {
                 let mut follower_log = epochs_of(&follower);
                 let (_, end) = reconcile(&leader_log, &mut follower_log, 0);
                 let end = usize::try_from(end.get()).unwrap();
-                prop_assert_eq!(&follower[..end], &leader[..end], "the remaining log differs from the leader's");
+                prop_assert_eq!(
+                    &follower[..end],
+                    &leader[..end],
+                    "the remaining log differs from the leader's"
+                );
                 prop_assert!(end >= prefix, "common records were truncated");
             }
         }

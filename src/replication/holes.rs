@@ -1,7 +1,10 @@
-//! What a leader with holes does, given the holes of the other replicas (rule S9). Pure.
+//! Decides what a leader does about holes in its log, given the holes of the other replicas (rule S9). A
+//! *hole* is a range of offsets whose records are missing or damaged. This module does no I/O.
 //!
-//! Only a follower can fetch records again, and only from a leader without a later hole. So the replica with the earliest holes should lead.
-//! That order is total, so the leadership does not go back and forth.
+//! Only a follower can fetch records again, and only from a leader that has no later hole. So the replica
+//! with the earliest holes should lead. For example, if broker 1 lacks offset 40 and broker 2 lacks offset 5,
+//! broker 2 leads first, and broker 1 fetches from offset 40 on. This order of the replicas is total, so the
+//! leadership does not go back and forth.
 
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -10,10 +13,11 @@ use ketcd_base::types::BrokerId;
 use ketcd_client::reports::ReplicaHoles;
 use ketcd_log::{Hole, HoleKind};
 
-/// The reports of the other assigned replicas; `None` for one that cannot tell now.
+/// What each other assigned replica reports about its holes. The report is `None` for a replica that cannot
+/// tell now.
 pub type Others = [(BrokerId, Option<ReplicaHoles>)];
 
-/// The replicas that should rather lead than the one with the report `own`, the best first.
+/// Returns the replicas that would be better leaders than the replica with the report `own`, the best first.
 pub fn better_leaders(own: &ReplicaHoles, others: &Others) -> Vec<BrokerId> {
     let rank = |report: &ReplicaHoles| -> Vec<_> {
         report.holes.iter().rev().map(|hole| (hole.end, Reverse(hole.start))).collect()
@@ -26,7 +30,7 @@ pub fn better_leaders(own: &ReplicaHoles, others: &Others) -> Vec<BrokerId> {
     ranked.into_iter().take_while(|(other, _)| *other < own).map(|(_, id)| id).collect()
 }
 
-/// The first offset from `log_start` on for which a log with these `holes` has a file.
+/// Returns the first offset at or after `log_start` for which a log with these `holes` has a segment file.
 pub fn end_of_missing_files(log_start: i64, holes: &[Hole]) -> i64 {
     let mut end = log_start;
     for hole in holes {
@@ -37,7 +41,8 @@ pub fn end_of_missing_files(log_start: i64, holes: &[Hole]) -> i64 {
     end
 }
 
-/// The first offset for which any replica has a file, if all have told.
+/// Returns the first offset for which any replica has a segment file, or `None` unless all replicas have
+/// reported.
 pub fn first_with_file(own: &ReplicaHoles, others: &Others) -> Option<i64> {
     others.iter().try_fold(own.with_files.start, |first, (_, report)| {
         let offsets = &report.as_ref()?.with_files;
@@ -45,7 +50,7 @@ pub fn first_with_file(own: &ReplicaHoles, others: &Others) -> Option<i64> {
     })
 }
 
-/// Why the records at these offsets must not be given up.
+/// Why the records of a hole must not be given up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Objection {
     #[error("broker {0} has these records")]
@@ -54,6 +59,8 @@ pub enum Objection {
     MayHave(BrokerId),
 }
 
+/// Returns why the records at `offsets` must not be given up, or `None` if every other replica is known to
+/// lack at least some of them.
 pub fn objection(offsets: &Range<i64>, others: &Others) -> Option<Objection> {
     others.iter().find_map(|(id, report)| {
         let Some(report) = report else { return Some(Objection::MayHave(*id)) };

@@ -1,7 +1,13 @@
-//! What a broker knows of its links to the others: which are broken, which have only just come back, and which are slow. Pure.
+//! Tracks a broker's network links to the other brokers: which are broken, which have only just come back,
+//! and which are slow. This module does no I/O, and all times are readings of the caller's clock.
 //!
-//! A link is as bad as the worse of its two ends finds it. Each end reports only what it has seen itself, so that two brokers do not keep
-//! each other's suspicion alive. Times are readings of the caller's clock.
+//! A link has the worse of the states that its two ends see. Each end reports only what it has seen itself,
+//! so that two brokers do not keep each other's suspicion alive.
+//!
+//! For example, `broker.link.timeout.ms` is 3 seconds, and a probe fails. The link is now broken. After the
+//! next response it is recovering, and it is up again when it has worked for a *pause* of 6 seconds. Each
+//! further failure of the link after it was up doubles the pause, up to 192 seconds. After the link has been
+//! up for 10 minutes, the next pause is 6 seconds again.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,55 +15,59 @@ use std::time::Duration;
 use ketcd_base::types::BrokerId;
 pub use ketcd_client::reports::LinkState;
 
-/// The first and the longest time for which a link must work again before it is up, in timeouts.
+/// How long a link must work after its first failure before it is up again, as a multiple of the link's
+/// timeout.
 const FIRST_PAUSE: u32 = 2;
+/// The longest time for which a link must work after a failure, as a multiple of the link's timeout.
 const LONGEST_PAUSE: u32 = 64;
 /// After a link has been up for this many timeouts, its next failure counts as the first.
 const FORGOTTEN_AFTER: u32 = 200;
-/// Outages that are shorter than the timeout add up if they take more than one in this many parts of the time.
+/// Outages that are shorter than the timeout add up if they take more than `1 / OUTAGE_SHARE` of the time.
 const OUTAGE_SHARE: u32 = 10;
 
 /// A write that waits this long for a follower is slow.
 pub const SLOW_WRITE: Duration = Duration::from_secs(1);
-/// A follower is slow when writes to it have been slow for this time in total.
+/// A follower counts as slow when slow writes have waited for it this long in total.
 const SLOW_IN_TOTAL: Duration = Duration::from_secs(3);
-/// The total begins again after this time without a slow write.
+/// After this time without a slow write, the total time of a follower's slow writes starts again from zero.
 const SLOW_REMEMBERED: Duration = Duration::from_secs(10);
 
-/// The links of a broker, by the broker at the other end. A missing link is up.
+/// The links of a broker, keyed by the broker at the other end. A link that is not in the table counts as up.
 pub type LinkTable = BTreeMap<BrokerId, Link>;
 
 /// The link to one process of another broker.
 #[derive(Debug, Clone, Default)]
 pub struct Link {
     timeout: Duration,
+    /// The state of the link as this broker's own probes and fetches show it.
     own: LinkState,
     own_since: Duration,
-    /// What the other end has reported last.
+    /// The state that the other end has reported last.
     reported: LinkState,
-    /// How long the link must work after a failure.
+    /// How long the link must work after a failure before it is up again.
     pause: Duration,
     up_until: Duration,
     broken_at: Duration,
     responded_at: Option<Duration>,
     round_trip: Duration,
-    /// When the recent outages are forgotten.
+    /// The time at which the recent short outages are forgotten. Each outage moves it further ahead.
     outages_until: Duration,
     slow_for: Duration,
     slow_at: Duration,
 }
 
 impl Link {
-    /// `timeout` is `broker.link.timeout.ms`.
+    /// Creates a link that is up. `timeout` is `broker.link.timeout.ms`.
     pub fn new(timeout: Duration) -> Self {
         Self { timeout, ..Self::default() }
     }
 
+    /// Returns the worse of the states that the two ends see.
     pub fn state(&self) -> LinkState {
         self.own.max(self.reported)
     }
 
-    /// The state without the report of the other end.
+    /// Returns the state that this broker has seen itself, without the report of the other end.
     pub const fn own_state(&self) -> LinkState {
         self.own
     }
@@ -66,17 +76,19 @@ impl Link {
         self.pause
     }
 
-    /// When the link was last up, if it is not up now.
+    /// Returns when the link was last up. The value has a meaning only while the link is not up.
     pub const fn up_until(&self) -> Duration {
         self.up_until
     }
 
-    /// When the link broke, if it is broken now.
+    /// Returns when the link broke, or `None` if it is not broken now.
     pub fn broken_at(&self) -> Option<Duration> {
         (self.state() == LinkState::Broken).then_some(self.broken_at)
     }
 
-    /// Whether it is in doubt that large packets pass. A broker that has restarted knows nothing of the failures before.
+    /// Returns whether the next probe must show that large packets pass. That is in doubt while this broker
+    /// finds the link broken. It is also in doubt before the first response, because a broker that has
+    /// restarted knows nothing of earlier failures.
     pub fn needs_large_probe(&self) -> bool {
         self.own == LinkState::Broken || self.responded_at.is_none()
     }
@@ -85,18 +97,20 @@ impl Link {
         self.state() != LinkState::Broken && self.responded_at > Some(time)
     }
 
-    /// How long the other host may be silent from `now` on. Recent outages shorten that time, and the queues of a full link extend it.
+    /// Returns how long the other host may be silent from `now` on before the link counts as broken. Recent
+    /// outages shorten that time, and the long round trips of a saturated link extend it.
     pub fn silence_limit(&self, now: Duration) -> Duration {
         let outages = self.outages_until.saturating_sub(now) / OUTAGE_SHARE;
         self.timeout.saturating_sub(outages).max(self.timeout / 3) + self.round_trip * 2
     }
 
-    /// The time that a request gets in addition on a full link, where TCP may have to repeat a packet more than once.
+    /// Returns the extra time that a request gets on a saturated link, where TCP may have to retransmit a
+    /// packet more than once.
     pub fn extra_time(&self) -> Duration {
         self.round_trip * 8
     }
 
-    /// Whether the link has been broken for longer than it takes to react to that.
+    /// Returns whether the link has been broken for longer than a leader needs to react to the failure.
     pub fn is_long_broken(&self, now: Duration) -> bool {
         self.broken_at().is_some_and(|at| now > at + self.reaction_time())
     }
@@ -105,26 +119,30 @@ impl Link {
         self.timeout * 2
     }
 
-    /// When a reaction to the present failure may be repeated that was last tried `at` that time. The pause doubles with each attempt.
+    /// Returns when a reaction to the current failure may be repeated, if it was last tried at the time `at`.
+    /// The pause doubles with each attempt, up to a limit.
     pub fn next_attempt_after(&self, at: Duration) -> Duration {
         let failed_for = at.saturating_sub(self.up_until);
         at + failed_for.clamp(self.timeout * FIRST_PAUSE, self.timeout * LONGEST_PAUSE)
     }
 
-    /// The other host has responded to a packet after `round_trip`. All packets of the `outage` before that one were lost.
+    /// Notes that the other host has responded to a packet after `round_trip`. Before that packet, all
+    /// packets were lost for the duration `outage`.
     pub fn host_responded(&mut self, round_trip: Duration, outage: Duration, now: Duration) {
-        // The queues of a full link run empty now and then, so one quick response says little.
+        // The queues of a saturated link run empty now and then, so one quick response lowers the estimate
+        // only a little.
         self.round_trip = round_trip.max(self.round_trip * 3 / 4);
 
         let until = self.outages_until.max(now) + outage * OUTAGE_SHARE;
         self.outages_until = until.min(now + self.timeout * OUTAGE_SHARE);
     }
 
-    /// The other broker has responded to a probe, and finds the link in the state `reported`.
+    /// Notes that the other broker has responded to a probe, and that it sees the link in the state
+    /// `reported`.
     pub fn responded(&mut self, reported: LinkState, now: Duration) {
         let has_paused = now.saturating_sub(self.own_since) >= self.pause;
         let own = match self.own {
-            // A broker that has never responded before was still starting.
+            // A broker that has never responded before was still starting, so its link needs no pause.
             LinkState::Broken if self.responded_at.is_none() => LinkState::Up,
             LinkState::Broken => LinkState::Recovering,
             LinkState::Recovering if has_paused => LinkState::Up,
@@ -134,7 +152,7 @@ impl Link {
         self.change(own, reported, now);
     }
 
-    /// A probe or a fetch has failed.
+    /// Notes that a probe or a fetch has failed.
     pub fn failed(&mut self, now: Duration) {
         if self.own == LinkState::Up && self.responded_at.is_some() {
             if now.saturating_sub(self.own_since) >= self.timeout * FORGOTTEN_AFTER {
@@ -152,7 +170,7 @@ impl Link {
                 self.broken_at = now;
             }
             LinkState::Recovering => self.broken_at = now,
-            // The writes have waited because of the failure.
+            // Writes have waited because the link was broken, and not because the follower is slow.
             LinkState::Broken => self.slow_for = Duration::ZERO,
         }
 
@@ -163,7 +181,7 @@ impl Link {
         self.reported = reported;
     }
 
-    /// A slow write has waited for this follower for another `time`.
+    /// Notes that a slow write has waited for the follower at the other end for a further `time`.
     pub fn delayed_write(&mut self, time: Duration, now: Duration) {
         if now.saturating_sub(self.slow_at) > SLOW_REMEMBERED {
             self.slow_for = Duration::ZERO;
@@ -189,7 +207,8 @@ mod tests {
         link
     }
 
-    /// Breaks the link at the second `now`, and returns the seconds for which it must then respond.
+    /// Breaks the link at second `now`, and returns for how many seconds it must respond before it is up
+    /// again.
     fn seconds_to_recover(link: &mut Link, now: &mut u64) -> u64 {
         let begun = *now;
         link.failed(secs(begun));

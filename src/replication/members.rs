@@ -1,4 +1,9 @@
-//! The ISR and ELR of a partition's next record (rules U2, L3). Pure.
+//! Answers questions about the members of a partition's ISR and ELR, and computes the ELR and the conditions
+//! for a change of them (rules U2, L3). This module does no I/O.
+//!
+//! The ELR is the set of eligible leader replicas (KIP-966). Both sets are stored in the *partition record*,
+//! which is the partition's state in etcd. Each *entry* in them is a broker id with a broker epoch, and
+//! [`ReplicaData`] says whether that broker may have lost data since that epoch.
 
 use std::collections::BTreeSet;
 
@@ -9,8 +14,8 @@ use ketcd_metadata::image::{
 };
 use ketcd_metadata::txn::partitions::Precondition;
 
-/// Whether the partition has no leader in `image`: none is recorded, or the recorded registration has ended. A broker that is the
-/// only replica leads with any registration.
+/// Returns whether the partition has no leader in `image`: either the partition record names no leader, or
+/// the leader's registration has ended. A broker that is the only replica leads with any registration.
 pub fn is_leaderless(image: &ClusterImage, state: &PartitionImage) -> bool {
     match state.leader {
         None => true,
@@ -20,26 +25,31 @@ pub fn is_leaderless(image: &ClusterImage, state: &PartitionImage) -> bool {
     }
 }
 
-/// Whether the partition has no leader, and its record comes from a backup of etcd: then the logs of its replicas decide who leads
-/// ([`super::restored`]), and nothing else may change the record.
+/// Returns whether the partition has no leader, and its partition record comes from a backup of etcd. The
+/// logs of the replicas then decide who leads ([`super::restored`]), and nothing else may change the record.
 ///
-/// Until then, its replicas follow no leader: the logs must not grow after they were compared.
+/// Until that election, the replicas follow no leader, because their logs must not grow after they were
+/// compared.
 pub fn waits_for_logs(image: &ClusterImage, topic: &TopicImage, state: &PartitionImage) -> bool {
     image.is_from_backup(topic, state) && is_leaderless(image, state) && !mutated(Mutation::E13OldIsr)
 }
 
-/// `min.insync.replicas`, limited to the number of replicas (`Partition.effectiveMinIsr`).
+/// Returns the `configured` `min.insync.replicas`, limited to the number of replicas and at least 1
+/// (`Partition.effectiveMinIsr` in Kafka).
 pub fn effective_min_isr(configured: usize, replicas: usize) -> usize {
     configured.min(replicas).max(1)
 }
 
-/// [`effective_min_isr`] of a partition. Replicas that are being added do not count: otherwise a partition that gets its second replica
+/// Returns the `configured` `min.insync.replicas`, limited to the number of the partition's replicas.
+///
+/// Replicas that a reassignment is adding do not count. Otherwise a partition that gets its second replica
 /// would refuse writes until that replica has copied all records.
 pub fn min_isr_of(configured: usize, state: &PartitionImage) -> usize {
     effective_min_isr(configured, state.replicas.len().saturating_sub(state.adding.len()))
 }
 
-/// The number of ISR entries that have not lost data, also of offline brokers: the ISR size in rules L3, L7 and U2.
+/// Returns the size of the ISR as rules L3, L7 and U2 use it. Entries that may have lost data do not count,
+/// but entries of offline brokers do.
 pub fn isr_size(image: &ClusterImage, isr: &[ReplicaEntry]) -> usize {
     if mutated(Mutation::U2RefutedCounts) {
         return isr.len();
@@ -47,8 +57,11 @@ pub fn isr_size(image: &ClusterImage, isr: &[ReplicaEntry]) -> usize {
     isr.iter().filter(|entry| image.replica_data(**entry) != ReplicaData::MaybeLost).count()
 }
 
-/// The members of the ISR that are reported as in sync. Until the leader changes it, the record also lists followers that may lack
-/// committed records: those with a new disk, and those of an adopted or undeleted topic.
+/// Returns the members of the ISR that are reported as in sync.
+///
+/// Until the leader changes it, the partition record also lists followers that may lack committed records,
+/// because they have a new disk or because their topic was adopted or undeleted. These followers are left
+/// out.
 pub fn in_sync(image: &ClusterImage, state: &PartitionImage) -> impl Iterator<Item = BrokerId> {
     let has_records = |entry: &&ReplicaEntry| {
         state.leader.is_some_and(|leader| leader.id == entry.id)
@@ -57,23 +70,26 @@ pub fn in_sync(image: &ClusterImage, state: &PartitionImage) -> impl Iterator<It
     state.isr.iter().filter(has_records).map(|entry| entry.id)
 }
 
-/// The members of the ISR that are registered, have not lost data, and are not shutting down.
+/// Returns the members of the ISR that are registered, have lost no data, and are not shutting down.
 pub fn staying(image: &ClusterImage, state: &PartitionImage) -> impl Iterator<Item = BrokerId> {
     let intact = state.isr.iter().filter(|entry| image.replica_data(**entry) == ReplicaData::Intact);
     intact.map(|entry| entry.id).filter(|id| image.brokers.get(id).is_some_and(|live| !live.stopping))
 }
 
-/// Those of [`staying`] whose brokers have recovered their logs.
+/// Returns the members of the ISR that are [`staying`], and whose brokers have finished recovering their
+/// logs.
 pub fn serving(image: &ClusterImage, state: &PartitionImage) -> impl Iterator<Item = BrokerId> {
     staying(image, state).filter(|id| !image.recovers_logs(*id))
 }
 
-/// Whether the partition could take writes with acks=all without one of its replicas.
+/// Returns whether the partition has enough replicas to accept writes with `acks=all` while one of them is
+/// away.
 pub fn has_replicas_to_spare(state: &PartitionImage, min_insync_replicas: usize) -> bool {
     state.replicas.len() > min_isr_of(min_insync_replicas, state)
 }
 
-/// Whether the partition has enough in-sync replicas only with `broker`, although another replica could take its place (rule U6).
+/// Returns whether the partition has enough in-sync replicas only with `broker`, although another replica
+/// could take its place (rule U6).
 pub fn needs(
     image: &ClusterImage,
     state: &PartitionImage,
@@ -84,7 +100,8 @@ pub fn needs(
         && is_needed_for_writes(image, state, broker, min_insync_replicas)
 }
 
-/// Whether the partition takes writes with acks=all now, and would not without the replica of `broker`.
+/// Returns whether the partition accepts writes with `acks=all` now, and would refuse them without the
+/// replica on `broker`.
 pub fn is_needed_for_writes(
     image: &ClusterImage,
     state: &PartitionImage,
@@ -97,9 +114,11 @@ pub fn is_needed_for_writes(
         && serving(image, state).filter(|id| *id != broker).count() < min_isr
 }
 
-/// The ELR that belongs to a new ISR (rule U2): while the ISR is smaller than `min_isr`, its former members and the former ELR.
-/// Without entries that may have lost data, members of the new ISR, and brokers that are not replicas. `isr` has no entry that may
-/// have lost data, except its leader's.
+/// Returns the ELR that goes with the new ISR `isr` (rule U2).
+///
+/// The ELR is empty if `isr` has at least `min_isr` members. Otherwise it consists of the ISR and the ELR of
+/// `before`, without the members of `isr`, the entries that may have lost data, and the brokers that are not
+/// replicas. Apart from the leader's entry, `isr` must have no entry that may have lost data.
 pub fn next_elr(
     image: &ClusterImage,
     before: &PartitionImage,
@@ -126,14 +145,18 @@ pub fn next_elr(
     elr
 }
 
-/// The compares for the entries that a record keeps: none of them may have lost data meanwhile.
+/// Returns the conditions under which a change may keep these entries in the ISR or the ELR: etcd must
+/// confirm that none of them may have lost data in the meantime.
 pub fn intact<'e>(entries: impl IntoIterator<Item = &'e ReplicaEntry>) -> impl Iterator<Item = Precondition> {
     let entries = if mutated(Mutation::E10NoIntact) { None } else { Some(entries) };
     entries.into_iter().flatten().map(|entry| Precondition::DataIntact(*entry))
 }
 
-/// The compares for entries that may have lost data, so that nothing has to wait for them. An entry without a broker epoch always counts as
-/// such, even if etcd was restored and no longer shows the loss.
+/// Returns conditions by which etcd confirms that entries may have lost data, so that a change need not wait
+/// for their brokers. Entries that have lost no data according to `image` get no condition.
+///
+/// An entry without a broker epoch gets no condition either. It always counts as having lost data, even if
+/// etcd was restored and no longer shows the loss.
 pub fn lost<'e>(
     image: &ClusterImage,
     entries: impl IntoIterator<Item = &'e ReplicaEntry>,
@@ -142,13 +165,15 @@ pub fn lost<'e>(
     lost.filter(|entry| entry.epoch.get() > 0).map(|entry| Precondition::DataMaybeLost(*entry))
 }
 
-/// The entry of a broker that becomes the leader, and the compare that its registration has not changed.
+/// Returns the entry for a broker that becomes the leader, and the condition that its registration has not
+/// changed.
 pub const fn registered(live: &BrokerImage) -> (ReplicaEntry, Precondition) {
     let unchanged = Precondition::RegistrationUnchanged { broker: live.id, mod_revision: live.mod_revision };
     (ReplicaEntry { id: live.id, epoch: live.epoch }, unchanged)
 }
 
-/// The compare that proves that the sender may write the change; a controller proves that it is still the controller (rule E2).
+/// Returns the condition which proves that the sender may write a change. For a controller, it proves that
+/// the sender is still the controller (rule E2). The result is `None` only under a test's mutation.
 pub fn sender(sender: Precondition) -> Option<Precondition> {
     let unfenced = matches!(sender, Precondition::ControllerCurrent { .. }) && mutated(Mutation::E2NoFence);
     (!unfenced).then_some(sender)

@@ -1,7 +1,9 @@
-//! Removes a damaged or offline replica from the record of its partition (rules S9, B5). Pure.
+//! Removes a damaged or offline replica from the *partition record*, which is the partition's state in etcd
+//! (rules S9, B5). This module computes the change, and does no I/O.
 //!
-//! The broker that has the replica writes the change itself: its entries leave ISR and ELR, and an in-sync replica becomes the
-//! leader. If none can, the partition has no leader until the next election (rule U1).
+//! The broker that has the replica writes the change itself. The replica leaves the ISR, and also the ELR
+//! unless its records may be intact. If it was the leader, another in-sync replica takes over. If no replica
+//! can take over, the partition has no leader until the next election (rule U1).
 
 use ketcd_base::types::mutation::{Mutation, mutated};
 use ketcd_base::types::{BrokerId, LeaderEpoch};
@@ -16,21 +18,25 @@ use super::members;
 /// Why a broker takes its replica of a partition offline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OfflineReason {
-    /// Records below the high watermark are missing or damaged: the replica must be repaired before it may join the ISR again.
+    /// Records below the high watermark are missing or damaged. The replica must be repaired before it may
+    /// join the ISR again.
     Damaged,
     /// The log ends before records that it had.
     Shortened,
-    /// The follower may have missed a tombstone or marker that compaction has removed: it must copy the log again (rule F9).
+    /// The follower may have missed a tombstone or a transaction marker that compaction has removed, so it
+    /// must copy the log again (rule F9).
     MissedRemovals,
     /// The whole log is gone: its disk was replaced, or its directory was removed.
     Gone,
-    /// The log cannot be read now, but its records may be intact after a restart: an entry in the ELR stays (rule U2).
+    /// The log cannot be read now, but its records may be intact after a restart. So the replica may stay in
+    /// the ELR (rule U2).
     Offline,
-    /// As `Offline`, but the log may open soon, for example when the process has fewer open files.
+    /// The log cannot be opened now, but may open soon, for example when the process has fewer open files.
+    /// The replica may stay in the ELR.
     NotOpened,
-    /// As `Offline`, but the log can be read: only its writes fail.
+    /// The log can be read, but writes to it fail. The replica may stay in the ELR.
     NotWritten,
-    /// As `Offline`, but the disk may respond again at any time.
+    /// The disk does not respond, but may respond again at any time. The replica may stay in the ELR.
     Hangs,
 }
 
@@ -50,33 +56,38 @@ impl OfflineReason {
         }
     }
 
-    /// Whether the records may be intact.
+    /// Returns whether the replica's records may be intact, so that it can come back without a repair.
     pub const fn is_temporary(self) -> bool {
         !matches!(self, Self::Damaged | Self::MissedRemovals | Self::Shortened | Self::Gone)
     }
 }
 
-/// How far the removal of an offline replica from the record has come in the newest applied image.
+/// How far the removal of an offline replica from the partition record has come, according to the newest
+/// applied image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
-    /// The record still names the replica, or no other replica leads yet. Its files must not be changed.
+    /// The partition record still relies on the replica, or no other replica leads yet. The replica's files
+    /// must not be changed.
     Pending,
-    /// Another replica leads and has the committed records: this one may be repaired and then join again.
+    /// Another replica leads and has the committed records. The offline replica may be repaired, and then
+    /// join again.
     Replaceable,
-    /// No other replica is known to have the committed records. The record still lets this one be elected.
+    /// No other replica is known to have the committed records. The partition record still allows the offline
+    /// replica to be elected.
     LastCopy,
 }
 
 /// The next step in taking a replica offline.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Decision {
-    /// Write this change, which removes the replica from the record.
+    /// Write this change, which removes the replica from the partition record.
     Write(Box<PartitionChange>),
-    /// There is nothing to write.
+    /// There is nothing to write, and the removal has reached this stage.
     Reached(Stage),
 }
 
-/// Whether another replica leads or could lead immediately, so that a replica which can still be read may go offline for `reason`.
+/// Returns whether another replica leads or could lead immediately. If so, the replica of `me` may go offline
+/// for `reason` even though it can still be read.
 pub fn is_served_by_another(
     image: &ClusterImage,
     state: &PartitionImage,
@@ -85,11 +96,13 @@ pub fn is_served_by_another(
 ) -> bool {
     let hangs = reason == OfflineReason::Hangs;
     let broker = |id| if id == me { None } else { image.brokers.get(&id) };
-    // If all disks hang at the same time, the ISR stays complete: then any replica whose disk responds again can lead.
+    // If all disks hang at the same time, the ISR stays complete, so that any replica whose disk responds
+    // again can lead.
     let other_leads = election::leader_now(image, state)
         .and_then(broker)
         .is_some_and(|leader| !hangs || leader.takes_records());
-    // Other followers rejoin the ISR by fetching, which a disk that hangs may not allow.
+    // A member of the ELR counts only if this disk hangs. In the other cases it can rejoin the ISR by
+    // fetching from this replica, which a hanging disk may not allow.
     let is_eligible = |entry: &ReplicaEntry| {
         image.replica_data(*entry) == ReplicaData::Intact
             && broker(entry.id).is_some_and(|live| live.accepts_leadership())
@@ -99,9 +112,12 @@ pub fn is_served_by_another(
         || (hangs && state.elr.iter().any(is_eligible))
 }
 
-/// Computes the change that removes the replica of `me` from the record, for `reason`. `last_role` is the newest leader epoch in
-/// which the replica led or followed. A damaged log will be truncated, but the leader of that epoch may still count the old position,
-/// for example from a delayed fetch, and add the replica to the ISR: so the record needs a newer leader epoch.
+/// Decides the next step in removing the replica of `me` from the partition record for `reason`.
+///
+/// `last_role` is the newest leader epoch in which the replica led or followed. If the log is damaged, the
+/// partition record must get a newer leader epoch than that. The log will be truncated, but the leader of
+/// `last_role` may still count the old position, for example from a delayed fetch, and add the replica to the
+/// ISR.
 pub fn decide(
     at: PartitionRef<'_>,
     me: ReplicaEntry,
@@ -120,8 +136,8 @@ pub fn decide(
             && state.replicas.contains(&entry.id)
             && image.replica_data(**entry) != ReplicaData::MaybeLost
     };
-    // With unclean elections, the partition does not wait for offline brokers. A log that may open soon does not give way to them either,
-    // because they may never come back.
+    // If unclean elections are allowed, the partition does not wait for offline brokers. A replica whose log
+    // may open soon does not give way to offline brokers either, because they may never come back.
     let waits = !rules.unclean && reason != OfflineReason::NotOpened;
     let is_waited_for = |entry: &&ReplicaEntry| waits || image.replica_data(**entry) == ReplicaData::Intact;
     let is_last = !state.isr.iter().chain(&state.elr).filter(is_other).any(|entry| is_waited_for(&entry));
@@ -159,7 +175,8 @@ pub fn decide(
         }
         if was_leader {
             value.leader = successor;
-            // Needed if all other replicas have lost data too (rule U1).
+            // The next election needs the last known leader if all other replicas have lost data too
+            // (rule U1).
             value.last_known_leader = value.leader.is_none().then_some(me.id);
         }
         value.isr = isr;
@@ -169,8 +186,11 @@ pub fn decide(
     change.map_or(Decision::Reached(Stage::Pending), |change| Decision::Write(Box::new(change)))
 }
 
-/// Decides for a replica without its log if all members may have lost data, for example because the power failed everywhere. By rule U1 the
-/// last known leader would lead: if that is this broker, another member takes its place. Without one, this broker compares the logs itself.
+/// Decides the next step for a replica whose log is gone while all other members may have lost data too, for
+/// example because the power failed everywhere.
+///
+/// By rule U1, the last known leader would run the election. If that is this broker, it passes the role to
+/// another member. If there is no such member, this broker compares the logs itself.
 fn without_log(
     at: PartitionRef<'_>,
     state: &PartitionImage,
@@ -181,7 +201,8 @@ fn without_log(
     let image = at.image;
     let is_last_known = state.leader.map(|leader| leader.id).or(state.last_known_leader) == Some(me.id);
     let members = || state.isr.iter().chain(&state.elr);
-    // This is empty if another broker has already given up being the last known leader: the role never returns to that broker.
+    // There are no other members if another broker has already passed on the role of last known leader, so
+    // the role never returns to that broker.
     let others = || members().map(|entry| entry.id).filter(|id| *id != me.id && state.replicas.contains(id));
     let accepts_leadership = |id: &BrokerId| election::accepts_leadership(image, *id);
     let next = if is_last_known { others().find(accepts_leadership) } else { None };
@@ -206,8 +227,8 @@ fn without_log(
     }
 }
 
-/// Whether the record still relies on the replica of `me`: it is in the ISR, or in the ELR although its records are damaged. An entry
-/// that may have lost data does not count.
+/// Returns whether the partition record still relies on the replica of `me`: the replica is in the ISR, or it
+/// is in the ELR although its records are damaged. An entry that may have lost data does not count.
 fn is_counted(image: &ClusterImage, state: &PartitionImage, me: ReplicaEntry, reason: OfflineReason) -> bool {
     let eligible = if reason.is_temporary() { &[] } else { &state.elr[..] };
     state
@@ -295,7 +316,7 @@ mod tests {
         withdraws(&mut world, 1, OfflineReason::Gone, 1);
         assert_eq!(world.ballot(1, 1), None);
         assert_eq!(world.ballot(3, 1), None);
-        // If its log is gone too, no other replica has more records.
+        // If the log of broker 2 is gone too, no other replica has more records.
         assert_eq!(decide_of(&world, 2, OfflineReason::Gone, 1), Decision::Reached(Stage::LastCopy));
         let ballot = world.ballot(2, 1).unwrap();
         assert_eq!(ballot.reason, ElectionReason::LastKnownLeader);
@@ -342,7 +363,8 @@ mod tests {
         );
     }
 
-    /// The leader may be about to add it to the ISR: its earlier fetches count in that epoch.
+    /// The leader may be about to add the damaged replica to the ISR, because the replica's earlier fetches
+    /// still count in the old epoch.
     #[test]
     fn damaged_replica_outside_of_isr_needs_new_epoch() {
         guarded(&[Mutation::S9SameEpoch], || {
@@ -419,7 +441,7 @@ mod tests {
         );
     }
 
-    /// Registers whether the only log directory of a broker takes records.
+    /// Sets in a broker's registration whether its only log directory accepts records.
     fn set_disk(world: &mut World, raw: i32, works: bool) {
         let broker = Arc::make_mut(&mut world.image.brokers[&id(raw)]);
         let directory = uuid::Uuid::from_u128(1);

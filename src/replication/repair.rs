@@ -1,9 +1,23 @@
-//! Decides each step of the repair of a bad replica (rules S9, F9). Pure.
+//! Decides each step in the repair of a replica whose log is damaged or must be copied again (rules S9, F9).
+//! This module does no I/O.
 //!
-//! For example, a follower finds a flipped bit at offset 5. It asks the leader to check its own records from offset 5 on. When the leader has
-//! agreed, the follower goes offline, and waits until the partition's record in etcd no longer counts on it. Only then does it cut its log at
-//! offset 5, and come back online to fetch the rest. If the leader changes before the cut, the follower comes back with its log as it is,
-//! because it may now have the only copy of the records after the hole.
+//! A *hole* is a range of offsets whose records are missing or damaged in a log. A replica is repaired by
+//! *cutting* its log: it removes everything from the damage on, and fetches it again from the leader. The
+//! *partition record* is the partition's state in etcd.
+//!
+//! # Example
+//!
+//! A follower has the offsets 0 to 99, and finds a flipped bit at offset 5.
+//!
+//! 1. It asks the leader to check the leader's own records from offset 5 on ([`Step::AskLeader`]), and keeps
+//!    serving in the meantime.
+//! 2. When the leader has confirmed that it can serve them, the follower goes offline ([`Step::GoOffline`]).
+//! 3. It waits until the partition record no longer relies on this replica ([`Step::Wait`]).
+//! 4. Only then does it cut its log at offset 5, and come back online to fetch the offsets 5 to 99
+//!    ([`Step::Cut`]).
+//!
+//! If the leader changes before the cut, the follower comes back with its log unchanged ([`Step::Rejoin`]),
+//! because it may now have the only copy of the offsets 6 to 99.
 
 use ketcd_base::types::mutation::{Mutation, mutated};
 
@@ -12,29 +26,32 @@ use super::Stage;
 /// Why a replica needs a repair.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cause {
-    /// An open log has a hole. It serves its other records.
+    /// An open log has missing or damaged records. It still serves its other records.
     Hole,
-    /// The follower may have missed a tombstone or a transaction marker that compaction has removed from the leader's log.
+    /// The follower may have missed a tombstone or a transaction marker that compaction has removed from the
+    /// leader's log.
     MissedRemovals,
-    /// Recovery has found a hole before intact records, and keeps the log closed.
+    /// Recovery has found missing or damaged records before intact ones, and keeps the log closed.
     HoleInClosedLog,
-    /// Recovery has found that the end of the log is missing, or the whole log. It keeps the log closed.
+    /// Recovery has found that the end of the log, or the whole log, is missing, and keeps the log closed.
     MissingEnd,
 }
 
 impl Cause {
-    /// Whether the replica can serve clients until its log is cut.
+    /// Returns whether the replica can serve clients until its log is cut.
     pub const fn leaves_log_open(self) -> bool {
         matches!(self, Self::Hole | Self::MissedRemovals)
     }
 }
 
-/// What the broker does next for a bad replica.
+/// What the broker does next for a replica that needs a repair.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
+    /// Do nothing until the state of the replica changes.
     Wait,
     /// Ask the leader whether it can serve all records that the cut would remove.
     AskLeader,
+    /// Take the replica offline, so that it is removed from the partition record.
     GoOffline,
     /// Cut the log before its damage, and come back online to fetch the rest.
     Cut,
@@ -44,8 +61,10 @@ pub enum Step {
     Rejoin,
 }
 
-/// `stage` is `None` until the replica has gone offline for its repair. `leader_agrees` says whether the present leader has shown that it can
-/// serve all records that the cut would remove.
+/// Returns the next step in the repair of a replica.
+///
+/// `stage` is `None` until the replica has gone offline for its repair. `leader_agrees` says whether the
+/// current leader has shown that it can serve all records that the cut would remove.
 pub fn next_step(cause: Cause, stage: Option<Stage>, leader_agrees: bool) -> Step {
     use Cause::{Hole, HoleInClosedLog, MissedRemovals, MissingEnd};
     use Stage::{LastCopy, Pending, Replaceable};
@@ -79,7 +98,7 @@ mod tests {
 
     use super::*;
 
-    /// All inputs for which the next step is `step`.
+    /// Returns all inputs for which the next step is `step`.
     fn inputs_of(step: Step) -> Vec<(Cause, Option<Stage>, bool)> {
         let mut inputs = Vec::new();
         for cause in [Cause::Hole, Cause::MissedRemovals, Cause::HoleInClosedLog, Cause::MissingEnd] {

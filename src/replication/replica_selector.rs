@@ -1,4 +1,5 @@
-//! Reads from followers (KIP-392): the replica that the leader recommends to a consumer, and a follower's response (rule C3). Pure.
+//! Lets consumers read from followers (KIP-392). It chooses the replica that the leader recommends to a
+//! consumer, and decides how a follower responds (rule C3). This module does no I/O.
 
 use std::time::Duration;
 
@@ -10,23 +11,27 @@ use ketcd_metadata::image::ClusterImage;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReplicaView {
     pub id: BrokerId,
-    /// Its log end at its last fetch.
+    /// The follower's log end offset at its last fetch.
     pub log_end: Offset,
-    /// The last time when it had all records of the leader.
+    /// The last time at which the follower had all records of the leader.
     pub caught_up_at: Option<Duration>,
 }
 
 /// The location of a consumer, from its request and its connection.
 #[derive(Debug, Clone, Copy)]
 pub struct ClientMetadata<'a> {
-    /// `client.rack`; empty if it has none.
+    /// The consumer's `client.rack`, which is empty if it has no rack.
     pub rack: &'a str,
-    /// The listener of its connection: it can connect only to this listener of other brokers.
+    /// The listener to which the consumer is connected. It can connect only to the same listener of other
+    /// brokers.
     pub listener: &'a str,
 }
 
-/// The replica that a consumer should read from instead of the leader: the most caught-up one in its rack, as
-/// `RackAwareReplicaSelector` of Apache Kafka. `None` means the leader: it is in that rack, or no replica is.
+/// Returns the follower that a consumer should read from: the most caught-up of the `holders` in the
+/// consumer's rack, as in Kafka's `RackAwareReplicaSelector`.
+///
+/// Returns `None` if the consumer should read from the leader, because the leader is in its rack or no holder
+/// is.
 pub fn nearest(
     image: &ClusterImage,
     leader: BrokerId,
@@ -47,39 +52,44 @@ pub fn nearest(
     near.max_by_key(|holder| (holder.log_end, holder.caught_up_at, holder.id)).map(|holder| holder.id)
 }
 
-/// The offsets of a follower's replica.
+/// The state of a follower that decides how it responds to a consumer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReplicaOffsets {
-    /// Its log start.
+    /// The follower's log start offset.
     pub start: Offset,
     pub high_watermark: Offset,
-    /// Its log end.
+    /// The follower's log end offset.
     pub end: Offset,
-    /// The leader's log start offset; `None` until the leader of this epoch has sent it, which it does when both logs agree.
+    /// The leader's log start offset. It is `None` until the leader of this epoch has sent it, which the
+    /// leader does once both logs agree.
     pub leader_start: Option<Offset>,
-    /// It is in the ISR.
+    /// Whether the follower is in the ISR.
     pub in_sync: bool,
 }
 
 /// A follower's response to a consumer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FollowerResponse {
-    /// The records below the high watermark; at or above it the consumer waits for more.
+    /// Return the records below the high watermark. A consumer at or above the high watermark waits for more.
     Records,
-    /// OFFSET_NOT_AVAILABLE: the leader may have that offset; the consumer reads from the leader again.
+    /// Return `OFFSET_NOT_AVAILABLE`. The leader may have the offset, and the consumer goes back to the
+    /// leader.
     NotAvailable,
-    /// OFFSET_OUT_OF_RANGE: the leader has deleted that offset too.
+    /// Return `OFFSET_OUT_OF_RANGE`, because the leader has deleted the offset too.
     OutOfRange,
 }
 
-/// The response of a follower with the offsets `held` to a consumer that reads from `offset` (rule C3). Apache Kafka's follower
-/// returns OFFSET_OUT_OF_RANGE for every offset outside of its log, and some clients then reset their position without asking the
-/// leader.
+/// Decides how a follower with the offsets `held` responds to a consumer that reads from `offset` (rule C3).
+///
+/// A follower in Apache Kafka returns `OFFSET_OUT_OF_RANGE` for every offset outside its log, and some
+/// clients then reset their position without asking the leader. So ketcd returns that error only for offsets
+/// that the leader has deleted too.
 pub fn as_follower(held: ReplicaOffsets, offset: Offset) -> FollowerResponse {
     if mutated(Mutation::C3OutOfRange) && offset > held.high_watermark {
         return FollowerResponse::OutOfRange;
     }
-    // Before both logs agree, this replica may still truncate committed records after an unclean election.
+    // Until its log agrees with the leader's, this replica may still truncate committed records after an
+    // unclean election.
     let leader_start = held.leader_start.or_else(|| mutated(Mutation::C3OldLeader).then_some(Offset::ZERO));
     let Some(leader_start) = leader_start else { return FollowerResponse::NotAvailable };
     if offset < held.start {
@@ -89,7 +99,7 @@ pub fn as_follower(held: ReplicaOffsets, offset: Offset) -> FollowerResponse {
             FollowerResponse::NotAvailable
         };
     }
-    // A replica outside of the ISR may not get new records for a long time: the consumer must not wait for it.
+    // A replica outside the ISR may get no new records for a long time, so the consumer must not wait there.
     let is_behind = !held.in_sync && offset >= held.high_watermark;
     if offset > held.end || is_behind { FollowerResponse::NotAvailable } else { FollowerResponse::Records }
 }
@@ -107,7 +117,8 @@ mod tests {
         Offset::new(offset).unwrap()
     }
 
-    /// Broker 1 is in rack a, 2 and 3 in b, 4 in b without the listener, 5 has no rack.
+    /// Returns an image in which broker 1 is in rack a, and brokers 2 to 4 are in rack b. Broker 4 lacks the
+    /// consumer's listener, and broker 5 has no rack.
     fn image() -> ClusterImage {
         let mut image = ClusterImage::default();
         for (id, rack, listener) in [

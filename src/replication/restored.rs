@@ -1,9 +1,15 @@
-//! Elections after etcd was restored from a backup (rules E13, E17). Pure.
+//! Elects leaders after etcd was restored from a backup (rules E13, E17). This module does no I/O.
 //!
-//! The record of a partition may then lack leader epochs, changes of the ISR and reassignments, so it does not show which brokers have all
-//! acknowledged records. The logs do: the one with the newest leader epoch, and among equal ones the longest, has every record that another one
-//! has committed. Each record that was acknowledged with acks=all was on `min.insync.replicas` brokers, so an election can do without one
-//! broker less than that.
+//! A restored *partition record*, the partition's state in etcd, may lack leader epochs, changes of the ISR
+//! and reassignments. So it does not show which brokers have all acknowledged records, and the logs decide
+//! instead. The most complete log is the log with the newest leader epoch, and among those the longest. It
+//! has every record that any other replica has committed.
+//!
+//! Each record that was acknowledged with `acks=all` was stored on `min.insync.replicas` brokers, so an
+//! election can do without the logs of `min.insync.replicas - 1` brokers. For example, with three replicas
+//! and `min.insync.replicas=2`, the election need not wait for broker 3 if that broker is offline. If the log
+//! of broker 1 ends at offset 90 in epoch 5, and the log of broker 2 ends at offset 40 in epoch 6, broker 2
+//! wins.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,21 +25,21 @@ use ketcd_metadata::txn::partitions::{PartitionChange, Precondition};
 use super::election::ElectionRules;
 use super::members;
 
-/// What a broker has of a partition.
+/// What a broker reports about its log of a partition, for an election that compares logs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ComparedLog {
-    /// The end of its log, or of the intact records in it.
+    /// The newest leader epoch and the end offset of the log, or of the intact records in it.
     pub extent: Extent,
-    /// The log is online.
+    /// Whether the log is online, so that the broker could lead with it.
     pub may_lead: bool,
 }
 
 impl ComparedLog {
-    /// The broker has no log, or one that was never used.
+    /// The report of a broker that has no log of the partition, or a log that was never used.
     pub const NONE: Self =
         Self { extent: Extent { leader_epoch: LeaderEpoch(-1), end: Offset::ZERO }, may_lead: true };
 
-    /// The log is gone, or cannot be read.
+    /// The report of a broker whose log is gone or cannot be read.
     pub const OFFLINE: Self = Self { may_lead: false, ..Self::NONE };
 
     pub fn exists(self) -> bool {
@@ -41,16 +47,17 @@ impl ComparedLog {
     }
 }
 
-/// The responses about one partition, by broker.
+/// The reports about one partition, keyed by the broker that has responded.
 pub type ComparedLogs = BTreeMap<BrokerId, ComparedLog>;
 
-/// The known brokers that have not responded. Any of them may have been assigned the partition after the backup.
+/// Returns the known brokers that have not responded. The partition may have been assigned to any of them
+/// after the backup.
 pub fn missing_responses(image: &ClusterImage, logs: &ComparedLogs) -> BTreeSet<BrokerId> {
     let known = image.broker_meta.keys().chain(image.brokers.keys());
     known.filter(|id| !logs.contains_key(*id)).copied().collect()
 }
 
-/// Whether an election can do without the responses that `logs` lacks.
+/// Returns whether an election can go ahead without the responses that are missing from `logs`.
 fn are_enough(
     image: &ClusterImage,
     state: &PartitionImage,
@@ -73,8 +80,12 @@ fn are_enough(
     doubtful.len() < members::min_isr_of(min_insync_replicas, state)
 }
 
-/// Elects the broker with the most complete log for a partition that waits for that ([`members::waits_for_logs`]). All other replicas
-/// follow it before they are in sync. Any broker can send the change. An unclean election takes what there is.
+/// Elects the broker with the most complete log, for a partition that waits for such an election
+/// ([`members::waits_for_logs`]). Any broker can send the change.
+///
+/// The winner is alone in the ISR, and the other replicas must catch up with it before they join. Returns
+/// `None` while too many responses are missing from `logs`. An unclean election does not wait for them, and
+/// chooses among the logs that it has.
 pub fn elect(at: PartitionRef<'_>, rules: ElectionRules, logs: &ComparedLogs) -> Option<PartitionChange> {
     let image = at.image;
     let (topic, state) = at.found()?;
@@ -95,7 +106,8 @@ pub fn elect(at: PartitionRef<'_>, rules: ElectionRules, logs: &ComparedLogs) ->
     let equals =
         state.replicas.iter().chain(logs.keys()).filter_map(|id| image.brokers.get(id).zip(logs.get(id)));
     let complete = equals.filter(|(live, log)| log.extent == best && !live.stopping);
-    // An offline log is the last choice. It is then treated like any last copy that is damaged or gone.
+    // An offline log is the last choice. If it wins, it is treated like any last copy that is damaged or
+    // gone.
     let (live, _) = complete.min_by_key(|(live, log)| (!log.may_lead, !live.accepts_leadership()))?;
     let leader = ReplicaEntry { id: live.id, epoch: live.epoch };
 
@@ -113,14 +125,17 @@ pub fn elect(at: PartitionRef<'_>, rules: ElectionRules, logs: &ComparedLogs) ->
         value.isr = vec![leader];
         value.elr = Vec::new();
         value.last_known_leader = None;
-        // The bucket may have more than any log (rule R6).
+        // The bucket may have more records than any log (rule R6).
         value.recovering |= image.is_tiered(topic);
         value.why = format!("broker {} elected: etcd was restored, its log is the most complete", leader.id);
     })
 }
 
-/// The replicas of a partition that may have moved since the backup: brokers with logs take the places of replicas with less, so that no
-/// record is copied and no log is left over. A replica that has not responded keeps its place, unless the leader needs it.
+/// Returns the replicas of a partition that may have been reassigned since the backup.
+///
+/// A broker outside the restored assignment takes the place of a replica whose log is less complete than its
+/// own, so that no record is copied and no log is left over. A replica that has not responded keeps its
+/// place, unless the new leader needs that place.
 fn replicas_by_logs(state: &PartitionImage, logs: &ComparedLogs, leader: BrokerId) -> Vec<BrokerId> {
     let mut outside: Vec<_> = logs.iter().filter(|(id, _)| !state.replicas.contains(id)).collect();
     outside.sort_by_key(|(id, log)| (**id != leader, Reverse(log.extent)));
@@ -141,17 +156,22 @@ fn replicas_by_logs(state: &PartitionImage, logs: &ComparedLogs, leader: BrokerI
 /// Partitions that were added after the backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AddedPartitions {
-    /// Their replicas, the one with the most complete log first.
+    /// The replicas of each added partition, beginning with the broker that has the most complete log.
     pub assignment: Vec<Vec<BrokerId>>,
     pub leader_epoch: LeaderEpoch,
 }
 
-/// The partitions that `topic` gets back, up to the last one that has records. `logs`: the responses about each partition after those
-/// that it has. `None` if there are none, or not all known brokers have answered: no record tells how many replicas they had.
+/// Returns the partitions that were added to `topic` after the backup, up to the last partition that has
+/// records. `logs` has the reports about each partition index after the topic's restored partitions.
+///
+/// Returns `None` if there are no such partitions, or while a restored partition of the topic still waits for
+/// its election. It also returns `None` until all known brokers have responded, because no partition record
+/// tells how many replicas the added partitions had.
 pub fn added(image: &ClusterImage, topic: &TopicImage, logs: &[ComparedLogs]) -> Option<AddedPartitions> {
     let has_records = |logs: &ComparedLogs| logs.values().any(|log| log.extent.end > Offset::ZERO);
     let logs = logs.get(..=logs.iter().rposition(has_records)?)?;
-    // A change of the topic would make the restored records look current.
+    // A change of the topic would make its restored partition records look as if they were written after the
+    // restore.
     let waits = topic.partitions.iter().any(|state| image.is_from_backup(topic, state));
     if waits || logs.iter().any(|logs| !missing_responses(image, logs).is_empty()) {
         return None;
@@ -171,7 +191,8 @@ pub fn added(image: &ClusterImage, topic: &TopicImage, logs: &[ComparedLogs]) ->
     })
 }
 
-/// A leader epoch that was never used. The backup lacks an unknown number of epochs, and the logs may lack the last of them.
+/// Returns a leader epoch that was never used. It skips many epochs, because the backup lacks an unknown
+/// number of them, and the logs may lack the latest ones too.
 fn unused(restored: LeaderEpoch, in_logs: LeaderEpoch) -> LeaderEpoch {
     if mutated(Mutation::E13NotRaised) {
         return restored.next();
@@ -205,7 +226,8 @@ mod tests {
         world.image.forget_restored_leaders();
     }
 
-    /// Replicas 1, 2, 3, all in sync in the backup. Their sessions have ended since, and they have registered again.
+    /// Returns a restored cluster in which the replicas 1, 2 and 3 were all in sync in the backup. Their
+    /// sessions have ended since, and they have registered again.
     fn after_restore() -> World {
         let mut world = World::with(&[1, 2, 3], |state| state.leader_epoch = LeaderEpoch(4));
         restore(&mut world);

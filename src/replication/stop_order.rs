@@ -1,7 +1,10 @@
-//! What a broker that waits to stop (rule U6) does if others were asked to stop too. Pure.
+//! Decides what a broker that waits to stop (rule U6) does if other brokers were asked to stop too. This
+//! module does no I/O.
 //!
-//! Where all pods of a StatefulSet are deleted, each one comes back, and the brokers restart one after the other. Where the StatefulSet itself
-//! is deleted or scaled to 0, none comes back, and waiting only delays what follows. A broker cannot tell these apart, so it waits briefly.
+//! If all pods of a Kubernetes StatefulSet are deleted, each pod comes back, and the brokers should restart
+//! one after another. If the StatefulSet itself is deleted or scaled to 0, no pod comes back, and waiting
+//! only causes a delay. A broker cannot tell these cases apart, so it waits briefly to see whether a stopped
+//! broker returns.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,29 +12,32 @@ use std::time::Duration;
 use ketcd_base::types::{BrokerEpoch, BrokerId};
 use ketcd_metadata::image::ClusterImage;
 
-/// The time in which Kubernetes signals all pods that are deleted together.
+/// The time within which Kubernetes signals all pods that are deleted together.
 const SIGNALLED_WITHIN: Duration = Duration::from_secs(1);
-/// The time in which the broker of a new pod registers.
+/// The time within which the broker of a new pod is expected to register.
 const BACK_WITHIN: Duration = Duration::from_secs(10);
 
+/// What a broker that was asked to stop does next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
     /// Stop as soon as no partition needs this broker.
     StopIfSafe,
-    /// Let the others go first.
+    /// Let the other brokers stop first.
     Wait,
-    /// All brokers were asked to stop, and those that have stopped stay away.
+    /// Stop without waiting any longer. All brokers were asked to stop, and the stopped brokers have not come
+    /// back.
     StopNow,
 }
 
-/// The view of one broker, from the moment at which it was asked to stop.
+/// What one broker has seen of the other brokers since it was asked to stop.
 #[derive(Debug)]
 pub struct StopOrder {
     me: BrokerId,
-    /// The other brokers at that moment.
+    /// The other brokers that were registered when this broker was asked to stop.
     others: BTreeSet<(BrokerId, BrokerEpoch)>,
-    /// The other brokers as seen last, and since when.
+    /// The other brokers that were registered at the last call of [`StopOrder::next`].
     seen: BTreeSet<(BrokerId, BrokerEpoch)>,
+    /// How long this broker had been waiting when `seen` last changed.
     seen_since: Duration,
 }
 
@@ -41,7 +47,7 @@ impl StopOrder {
         Self { me, seen: others.clone(), others, seen_since: Duration::ZERO }
     }
 
-    /// What to do after a wait of `waited`.
+    /// Returns what the broker does next, after it has waited for `waited` in total.
     pub fn next(&mut self, image: &ClusterImage, waited: Duration) -> Step {
         let now = others(self.me, image);
         if now != self.seen {
@@ -51,15 +57,17 @@ impl StopOrder {
         if self.were_all_asked(image) && waited >= self.seen_since + BACK_WITHIN {
             return Step::StopNow;
         }
-        // A new StatefulSet creates its pods in the order of their numbers, and backs off for minutes if it gets only some of them because
-        // the old ones still exist. So the first broker goes last.
+        // A new StatefulSet creates its pods in the order of their numbers. It backs off for minutes if it
+        // can create only some of them because old pods still exist. So the broker with the lowest id stops
+        // last.
         let is_first = self.others.first().is_some_and(|(id, _)| self.me < *id);
         let follows =
             image.brokers.values().any(|live| live.id != self.me && live.waits_to_stop && !live.stopping);
         if is_first && (waited < SIGNALLED_WITHIN || follows) { Step::Wait } else { Step::StopIfSafe }
     }
 
-    /// Whether the other brokers wait to stop or have stopped. One that has died was not asked.
+    /// Returns whether all other brokers are waiting to stop, are stopping, or have stopped. A broker that
+    /// has died does not count as asked.
     fn were_all_asked(&self, image: &ClusterImage) -> bool {
         let mut registered = image.brokers.values().filter(|live| live.id != self.me);
         let mut gone = self.others.difference(&self.seen);
@@ -81,7 +89,8 @@ mod tests {
 
     use super::*;
 
-    /// The registered brokers: id, epoch, and whether it waits to stop. Broker 2 has stopped in its first epoch, and others have died.
+    /// Returns an image with these registered brokers, each given by its id, its epoch, and whether it waits
+    /// to stop. If broker 2 is missing, it has stopped cleanly in epoch 1. Any other missing broker has died.
     fn image(brokers: &[(i32, i64, bool)]) -> ClusterImage {
         let mut image = ClusterImage::default();
         image.stopped.insert(BrokerId(2), BrokerEpoch(1));

@@ -1,4 +1,5 @@
-//! Property test: for random actions of brokers and random stale images, records and high watermarks keep their rules.
+//! A property test of leaders and elections together. Brokers act at random, also on outdated metadata
+//! images, and each partition record and high watermark must keep the rules.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -27,11 +28,11 @@ enum Step {
     Appends(i64),
     Passes(u64),
     Proposes,
-    /// The outcome of the sent change arrives; `false`: the response is lost.
+    /// The outcome of the sent change arrives. With `false`, the response is lost.
     Answers(bool),
-    /// Etcd commits a change whose response was lost.
+    /// etcd commits a change whose response was lost.
     Lands,
-    /// A ballot of a broker, from an image that is this many steps old.
+    /// A broker sends a ballot that it computes from an image which is this many steps old.
     Ballots(i32, usize),
     HandsOver(i32, bool),
 }
@@ -55,7 +56,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// One partition, its leader's core, and the changes on their way to etcd.
+/// One partition, the state of its leader, and the changes that are on their way to etcd.
 struct Run {
     world: World,
     past: Vec<World>,
@@ -63,7 +64,7 @@ struct Run {
     min_isr: usize,
     now: Duration,
     log_end: i64,
-    /// Each follower's log end, from its fetches in this leader epoch and broker epoch.
+    /// Each follower's log end offset, as its fetches in this leader epoch and broker epoch show it.
     ends: [Option<i64>; 5],
     sent: Option<PartitionChange>,
     lost: Vec<PartitionChange>,
@@ -90,7 +91,7 @@ impl Run {
         run
     }
 
-    /// Starts the recorded leader, if it is registered.
+    /// Starts the leader that the partition record names, if its broker is registered.
     fn begin(&mut self) {
         let leader = self.world.state().leader.filter(|leader| self.world.image.is_registered(*leader));
         self.leader = leader.map(|leader| {
@@ -144,7 +145,7 @@ impl Run {
         Ok(())
     }
 
-    /// Sends a change to etcd and checks the new record.
+    /// Sends a change to etcd, and checks the new partition record.
     fn submit(&mut self, change: &PartitionChange) -> Result<PartitionOutcome, TestCaseError> {
         let before = self.world.state().clone();
         let outcome = self.world.submit(change);

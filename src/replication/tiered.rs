@@ -1,5 +1,9 @@
-//! What the record of a tiered partition tells its next leader: whether it must compare its log with the bucket before it begins (rule R6),
-//! and what manifest there must be (rule R7). Pure.
+//! Reads and updates what the partition record, a partition's state in etcd, says about tiered storage. This
+//! module does no I/O.
+//!
+//! The record tells the next leader whether it must compare its log with the bucket before it begins
+//! (rule R6). It also tells which *manifest*, the list of the partition's remote segments, the bucket must
+//! have (rule R7).
 
 use ketcd_base::types::{BrokerId, LeaderEpoch, Offset};
 use ketcd_metadata::image::{ClusterImage, PartitionImage, ReplicaData, ReplicaEntry};
@@ -8,18 +12,21 @@ use ketcd_metadata::txn::partition_ref::PartitionRef;
 use ketcd_metadata::txn::partitions::{PartitionChange, Precondition};
 use ketcd_tier::plan::Progress;
 
-/// Whether the record allows that the log of its `leader` lacks committed records.
+/// Returns whether the log of `leader` may lack committed records, according to the partition record.
 pub fn may_lack_records(image: &ClusterImage, state: &PartitionImage, leader: BrokerId) -> bool {
-    // A single replica leads without an election, whatever it has lost.
+    // An only replica leads without an election, no matter what it has lost.
     let is_lost =
         |entry: &ReplicaEntry| entry.id == leader && image.replica_data(*entry) == ReplicaData::MaybeLost;
-    // An undeleted topic begins with the logs that are left.
+    // An undeleted topic begins with whatever logs are left.
     let is_adopted = state.partition_epoch.get() == 0 && state.leader_epoch.get() > 0;
     state.recovering || is_adopted || state.isr.iter().any(is_lost)
 }
 
-/// The change by which `me`, the leader of `epoch`, records that it `is_recovering`, or as a single replica that it has recovered. `None` if
-/// the record says so already. The leader of several replicas records the end with its ISR (rule L13).
+/// Returns the change by which `me`, the leader of `epoch`, records that it has begun or finished recovering.
+/// Returns `None` if the partition record already says so, or has another leader epoch.
+///
+/// Only a partition's single replica records the end of the recovery here. The leader of several replicas
+/// records it with a change of the ISR (rule L13).
 pub fn note_recovery(
     at: PartitionRef<'_>,
     me: ReplicaEntry,
@@ -43,7 +50,9 @@ pub fn note_recovery(
     })
 }
 
-/// The change by which `me` records that the tier's `generation` has a manifest, and its `progress`. `None` if the record says enough already.
+/// Returns the change by which `me` records that this `generation` of the topic's tier has a manifest,
+/// together with the offsets that follow from `progress`. Returns `None` if the partition record needs no
+/// update.
 pub fn note_manifest(
     at: PartitionRef<'_>,
     me: ReplicaEntry,
@@ -65,9 +74,10 @@ pub fn note_manifest(
     })
 }
 
-/// The offsets that the record should have, if it has these `offsets` now.
+/// Returns the offsets that the partition record should have, given its current `offsets` and the leader's
+/// `progress`.
 pub fn offsets_to_note(mut offsets: TierOffsets, progress: Progress) -> TierOffsets {
-    // A manifest may end earlier after a restore, or in a new bucket.
+    // A manifest may end earlier than before after a restore, or in a new bucket.
     if offsets.copied_end == Offset::ZERO || progress.confirmed_end < offsets.copied_end {
         offsets.copied_end = progress.confirmed_end;
     }

@@ -1,8 +1,8 @@
-//! Metrics: what clients wrote to a partition of this broker and read from it.
+//! Counts, for the metrics, what clients have written to a partition of this broker and read from it.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Counters since this broker opened the partition.
+/// The traffic of one partition since this broker opened it.
 #[derive(Debug, Default)]
 pub struct Traffic {
     produced_records: AtomicU64,
@@ -10,25 +10,25 @@ pub struct Traffic {
     fetched_bytes: AtomicU64,
 }
 
-/// The sums over one or more partitions.
+/// The sum of the traffic of one or more partitions.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Totals {
-    /// Records that producers wrote.
+    /// The number of records that producers wrote.
     pub produced_records: u64,
-    /// Bytes of their batches.
+    /// The size of the batches that producers wrote.
     pub produced_bytes: u64,
-    /// Bytes of batches that consumers got; replication does not count.
+    /// The size of the batches that consumers fetched. Fetches of followers do not count.
     pub fetched_bytes: u64,
 }
 
 impl Traffic {
-    /// Counts appended batches of a producer.
+    /// Counts batches that a producer has appended.
     pub fn produced(&self, records: u64, bytes: usize) {
         self.produced_records.fetch_add(records, Ordering::Relaxed);
         self.produced_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// Counts batches returned to a consumer.
+    /// Counts batches that were returned to a consumer.
     pub fn fetched(&self, bytes: usize) {
         self.fetched_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }

@@ -1,9 +1,14 @@
-//! The last eligible replica of a partition has lost records, and gives up its place in the ISR (rule U1). Pure.
+//! Lets the last eligible replica of a partition give up its place in the ISR when it has lost records
+//! (rule U1). This module does no I/O.
 //!
-//! With `min.insync.replicas=1`, brokers 3, 2 and 1 are stopped in turn. The ISR is then `[1]` and the ELR is empty, although all three have
-//! every record. If broker 1 starts without the partition's directory, the record would elect its empty log. So it first writes a record
-//! without a leader, an ISR and an ELR, in which it is the last known leader. Only then does it open the rest of its log. The election that
-//! follows compares the logs of all replicas, and waits for those that are offline, also if broker 1 restarts meanwhile.
+//! For example, `min.insync.replicas` is 1, and brokers 3, 2 and 1 are stopped in turn. The ISR is then `[1]`
+//! and the ELR is empty, although all three brokers have every record. If broker 1 starts without the
+//! partition's directory, it would be elected with an empty log.
+//!
+//! So broker 1 first changes the partition record, which is the partition's state in etcd. The new record has
+//! no leader, no ISR and no ELR, and names broker 1 as the last known leader. Only then does broker 1 open
+//! what is left of its log. The election that follows compares the logs of all replicas, and waits for the
+//! replicas that are offline, even if broker 1 restarts in the meantime.
 
 use ketcd_base::types::LeaderEpoch;
 use ketcd_base::types::mutation::{Mutation, mutated};
@@ -13,7 +18,7 @@ use ketcd_metadata::txn::partitions::{PartitionChange, Precondition};
 
 use crate::members;
 
-/// What is missing of a replica's log.
+/// Which part of a replica's log is missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MissingPart {
     /// The log ends before records that it had. A power failure can cause that.
@@ -22,8 +27,11 @@ pub enum MissingPart {
     WholeLog,
 }
 
-/// The change that the last copy `me` must write before it goes on without the `missing` records. `last_role` is the newest leader epoch in
-/// which it led or followed. Returns `None` if the record already makes the next election compare the logs.
+/// Returns the change that `me`, the last eligible replica, must write before it continues without the
+/// `missing` records. `last_role` is the newest leader epoch in which it led or followed.
+///
+/// Returns `None` if no change is needed, for example because the partition record already makes the next
+/// election compare the logs.
 pub fn withdraw(
     at: PartitionRef<'_>,
     me: ReplicaEntry,
@@ -50,13 +58,14 @@ pub fn withdraw(
     let counts = |entry: &ReplicaEntry| image.replica_data(*entry) != ReplicaData::MaybeLost;
     let is_eligible = entries().any(|entry| entry.id == me.id && counts(entry));
     let is_last_known = state.leader.map(|leader| leader.id).or(state.last_known_leader) == Some(me.id);
-    // With entries that may have lost data, the record looks like one after a power failure, and the election would not wait for long.
+    // If entries that may have lost data stayed, the partition record would look as it does after a power
+    // failure, and the election would wait only a limited time for offline replicas.
     let hides_lost_log = missing == MissingPart::WholeLog && is_last_known && !entries().all(counts);
     if !is_eligible && !hides_lost_log {
         return None;
     }
 
-    // Such entries exist only if the topic allows unclean elections: their brokers are offline.
+    // An entry can stay only if the topic allows unclean elections and the entry's broker is offline.
     let stays = |entry: &ReplicaEntry| entry.id != me.id && counts(entry);
     let mut preconditions = vec![Precondition::BrokerEpochCurrent(me)];
     preconditions.extend(members::lost(image, entries()));
@@ -84,7 +93,8 @@ mod tests {
     use crate::election::ElectionReason;
     use crate::testing::{World, guarded, id, topic};
 
-    /// The brokers were stopped in turn, and broker 1 has started again. `is_intact` is what its registration says about its data.
+    /// Returns a cluster whose brokers were stopped in turn, and in which broker 1 has started again.
+    /// `is_intact` is what the new registration of broker 1 says about its data.
     fn stopped_in_turn(is_intact: bool) -> World {
         let mut world = World::with(&[1, 2, 3], |state| state.isr.truncate(1));
         world.leaves(3);

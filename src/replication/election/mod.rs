@@ -1,7 +1,22 @@
-//! Leader election: ballots and leadership transfers as changes of the partition's record (rules E1, E10, U1 to U5). Pure.
+//! Computes leader elections and transfers of the leadership (rules E1, E10, U1 to U5). This module does no
+//! I/O.
 //!
-//! A ballot is computed from one image, and its transaction compares every key that it relies on: the first valid ballot that etcd
-//! commits wins.
+//! Unlike in Kafka, the controller does not elect a new leader when a broker fails. Each replica that may
+//! lead sends a *ballot*: an etcd transaction that names this replica as the leader in the *partition
+//! record*, which is the partition's state in etcd. A ballot is computed from one metadata image, and
+//! compares every key on which it relies. The first valid ballot that etcd commits wins.
+//!
+//! # Example
+//!
+//! A partition has the replicas `[1, 2, 3]`, which are all in sync, and `min.insync.replicas` is 2. Broker 1
+//! leads in epoch 4, and then its registration ends.
+//!
+//! 1. Brokers 2 and 3 each compute a [`Ballot`]. Broker 2 has rank 0 and broker 3 has rank 1, so broker 2
+//!    tries first.
+//! 2. The ballot of broker 2 writes leader 2, epoch 5 and the ISR `[2, 3]`. etcd commits it only if the
+//!    partition record is unchanged, the registration of broker 1 has ended, broker 2 is still registered,
+//!    and neither broker 2 nor broker 3 may have lost data.
+//! 3. If broker 3 sends its ballot too, etcd rejects it, because the partition record has changed.
 
 pub mod last_copy;
 #[cfg(test)]
@@ -20,57 +35,66 @@ use super::members;
 pub use super::members::is_leaderless;
 use super::restored::ComparedLogs;
 
-/// The end of the reason for a hand-over under rule L15. The successor reads it, so it must stay the same in later versions.
+/// The end of the reason that a leader stores in the partition record when it hands over under rule L15. The
+/// successor parses this text, so later versions must not change it.
 const CUT_OFF: &str = " reaches too few replicas";
 
-/// After a power failure, an election waits this long for offline replicas outside of the ISR and the ELR (rule U1). The candidate lacks at
-/// most the records that it had not synced, so the partition should not stay offline for a broker that never returns.
+/// How long an election after a power failure waits for offline replicas that are outside the ISR and the ELR
+/// (rule U1). The candidate lacks at most the records that it had not synced, so the partition should not
+/// stay offline for a broker that never returns.
 pub const WAIT_AFTER_POWER_FAILURE: Duration = Duration::from_secs(5 * 60);
 
-/// Why a candidate may become leader (rule U1), best first.
+/// Why a candidate may become the leader (rule U1). The variants are ordered from the best reason to the
+/// worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ElectionReason {
-    /// It is in the ISR.
+    /// The candidate is in the ISR.
     InSync,
-    /// It is in the ELR (KIP-966).
+    /// The candidate is in the ELR, the set of eligible leader replicas (KIP-966).
     Eligible,
-    /// It was the last leader, and every other member of ISR and ELR may have lost data.
+    /// The candidate was the last leader, and every member of the ISR and the ELR may have lost data.
     LastKnownLeader,
-    /// No better candidate is available, and the topic allows unclean elections: records may be lost.
+    /// No better candidate is available, and the topic allows unclean elections. Records may be lost.
     Unclean,
 }
 
-/// The topic's configuration for elections.
+/// The settings of a topic that affect its elections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ElectionRules {
-    /// `min.insync.replicas` as configured.
+    /// The configured `min.insync.replicas`, before it is limited to the number of replicas.
     pub min_insync_replicas: usize,
-    /// `unclean.leader.election.enable`, or an operator's ElectLeaders of type UNCLEAN.
+    /// Whether an unclean election is allowed, either by `unclean.leader.election.enable` or by an operator's
+    /// ElectLeaders request of type `UNCLEAN`.
     pub unclean: bool,
 }
 
 /// A broker's attempt to become leader of one partition.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Ballot {
-    /// The change of the record that makes the broker the leader.
+    /// The change of the partition record that makes the broker the leader.
     pub change: PartitionChange,
     /// Why the broker may lead.
     pub reason: ElectionReason,
-    /// The number of candidates with a higher priority: they try first.
+    /// The number of candidates that have a higher priority, and therefore try first.
     pub rank: usize,
-    /// How long the comparison of the logs waits for replicas whose brokers are offline; `None` means without a limit.
+    /// How long the election waits for replicas whose brokers are offline before it compares the logs. `None`
+    /// means that it waits without a limit.
     pub offline_wait: Option<Duration>,
 }
 
 impl Ballot {
-    /// Whether its winner may lack acknowledged records. Such a ballot is sent only [for the most complete log](Ballot::for_most_complete_log).
+    /// Returns whether the winner of this ballot may lack acknowledged records. Such a ballot must pass
+    /// through [`Ballot::for_most_complete_log`] before it is sent.
     pub fn may_lose_records(&self) -> bool {
         self.reason >= ElectionReason::LastKnownLeader
     }
 
-    /// The offline brokers for whose replicas the election still waits, after it has `waited` this long. A broker that is shutting down
-    /// counts as offline: its log may be the most complete, and it cannot be elected. If the wait has no limit, the same holds for a
-    /// running broker whose log directories are all full or have failed.
+    /// Returns the offline brokers for which the election still waits, after it has already waited for
+    /// `waited`.
+    ///
+    /// A broker that is shutting down counts as offline, because its log may be the most complete and it
+    /// cannot be elected. If the wait has no limit, a running broker also counts as offline when all its log
+    /// directories are full or have failed.
     pub fn awaited_brokers(&self, image: &ClusterImage, waited: Duration) -> Vec<BrokerId> {
         let ignores_offline = mutated(Mutation::U1OfflineNotAwaited) || mutated(Mutation::U1UnknownIgnored);
         if ignores_offline || self.offline_wait.is_some_and(|limit| waited >= limit) {
@@ -84,12 +108,13 @@ impl Ballot {
         self.change.value.value.replicas.iter().copied().filter(is_offline).collect()
     }
 
-    /// The replicas whose logs are compared: the registered ones.
+    /// Returns the replicas whose logs the election compares, which are the replicas on registered brokers.
     pub fn compared_replicas(&self, image: &ClusterImage) -> impl Iterator<Item = BrokerId> {
         self.change.value.value.replicas.iter().copied().filter(|id| image.brokers.contains_key(id))
     }
 
-    /// Elects the broker with the most complete of `logs` in the place of the candidate (rule U1). Among equal logs, the candidate stays.
+    /// Changes the ballot so that it elects the broker with the most complete of `logs` (rule U1). The
+    /// original candidate stays if no other log is more complete than its own.
     pub fn for_most_complete_log(mut self, image: &ClusterImage, logs: &ComparedLogs) -> Self {
         let record = &mut self.change.value.value;
         let candidate = record.leader.map(|leader| leader.id);
@@ -118,7 +143,8 @@ impl Ballot {
     }
 }
 
-/// The current leader as other brokers and clients should see it: `None` unless it is registered and leads.
+/// Returns the leader that clients and other brokers should use, or `None` if the partition has no leader or
+/// the leader's broker is not registered.
 pub fn leader_now(image: &ClusterImage, state: &PartitionImage) -> Option<BrokerId> {
     if is_leaderless(image, state) {
         return None;
@@ -127,7 +153,9 @@ pub fn leader_now(image: &ClusterImage, state: &PartitionImage) -> Option<Broker
     image.brokers.contains_key(&leader.id).then_some(leader.id)
 }
 
-/// Whether the record was readable: every written record names a leader, a last known leader, or a member of ISR or ELR.
+/// Returns whether the partition record in etcd could be parsed. Every record that was written names a
+/// leader, a last known leader, or a member of the ISR or the ELR, so a state without any of them stands for
+/// an unreadable record.
 const fn is_readable(state: &PartitionImage) -> bool {
     state.leader.is_some()
         || state.last_known_leader.is_some()
@@ -135,10 +163,11 @@ const fn is_readable(state: &PartitionImage) -> bool {
         || !state.elr.is_empty()
 }
 
-/// This broker's ballot for a partition, if the partition has no leader and this broker may lead it (rules E10, B3). The caller has
-/// recovered the log.
+/// Returns the ballot of the broker `me` for a partition, if the partition has no leader and this broker may
+/// lead it (rules E10, B3). The caller must have recovered the log.
 ///
-/// Also returns `None` if the record cannot be read.
+/// Returns `None` if the partition record cannot be read, or if it comes from a backup of etcd
+/// ([`crate::restored`] elects the leader then).
 pub fn ballot(at: PartitionRef<'_>, me: ReplicaEntry, rules: ElectionRules) -> Option<Ballot> {
     let image = at.image;
     let (entry, state) = at.found()?;
@@ -156,7 +185,8 @@ pub fn ballot(at: PartitionRef<'_>, me: ReplicaEntry, rules: ElectionRules) -> O
     let mut preconditions = vec![Precondition::BrokerEpochCurrent(me)];
     preconditions.extend(state.leader.map(Precondition::BrokerEpochEnded));
     if reason == ElectionReason::LastKnownLeader {
-        // Every member may have lost data (rule U1), unless a test's mutation disables a guard.
+        // The transaction confirms that every member may have lost data (rule U1). Only a test's mutation
+        // lets other members get here.
         preconditions.extend(members::lost(image, state.isr.iter().chain(&state.elr)));
     } else if !unclean {
         preconditions.extend(members::intact(isr.iter().chain(&elr)));
@@ -181,19 +211,23 @@ pub fn ballot(at: PartitionRef<'_>, me: ReplicaEntry, rules: ElectionRules) -> O
     Some(Ballot { change, reason, rank, offline_wait: offline_wait(state, reason, rules) })
 }
 
-/// The value of [`Ballot::offline_wait`].
+/// Returns how long an election waits for offline replicas, or `None` if it waits without a limit
+/// ([`Ballot::offline_wait`]).
 fn offline_wait(state: &PartitionImage, reason: ElectionReason, rules: ElectionRules) -> Option<Duration> {
     if reason != ElectionReason::LastKnownLeader || rules.unclean {
         return Some(Duration::ZERO);
     }
 
-    // A power failure leaves the entries in the record. A replica that has lost its files removes them (see `last_copy`).
+    // After a power failure, the ISR and the ELR still have their entries. A replica that has lost its files
+    // removes the entries instead (see `last_copy`).
     let has_entries = !state.isr.is_empty() || !state.elr.is_empty();
     has_entries.then_some(WAIT_AFTER_POWER_FAILURE)
 }
 
-/// A member whose broker is not registered leaves the ISR, as Kafka's controller removes a fenced broker. It joins the ELR if the remaining
-/// ISR is too small.
+/// Returns the ISR with which `me` begins to lead.
+///
+/// A member whose broker is not registered leaves the ISR, just as Kafka's controller removes a fenced
+/// broker. The caller moves that member to the ELR if the remaining ISR is too small.
 fn isr_after_election(
     image: &ClusterImage,
     state: &PartitionImage,
@@ -222,21 +256,25 @@ const fn describe(reason: ElectionReason) -> &'static str {
     }
 }
 
-/// Whether the broker is registered with this broker epoch, is not shutting down, and is a replica (rule B3).
+/// Returns whether `me` is a replica, is registered with this broker epoch, and is not shutting down
+/// (rule B3).
 fn can_lead(image: &ClusterImage, me: ReplicaEntry, state: &PartitionImage) -> bool {
     let live = image.brokers.get(&me.id);
     let live = live.filter(|live| live.epoch == me.epoch || mutated(Mutation::B3TooEarly));
     live.is_some_and(|live| !live.stopping) && state.replicas.contains(&me.id)
 }
 
-/// Whether the broker is registered and accepts leadership.
+/// Returns whether the broker is registered and accepts leadership: it is neither draining nor shutting down,
+/// and has a writable log directory.
 pub(super) fn accepts_leadership(image: &ClusterImage, id: BrokerId) -> bool {
     image.brokers.get(&id).is_some_and(|live| live.accepts_leadership())
 }
 
-/// Why this broker may become leader, and how many candidates come before it (rule U1).
+/// Returns why this broker may become the leader, and how many candidates come before it (rule U1). Returns
+/// `None` if it is no candidate.
 ///
-/// A draining broker becomes leader only if no other member can: else the partition would be offline until the operator is done.
+/// A draining broker becomes the leader only if no other member can. Without that exception, the partition
+/// would be offline until the operator ends the drain.
 fn candidacy(
     image: &ClusterImage,
     state: &PartitionImage,
@@ -275,12 +313,13 @@ fn candidacy(
         return Some((ElectionReason::LastKnownLeader, 0));
     }
 
-    // A member that drains or shuts down has all records too: no unclean election while it is registered.
+    // A member that is draining or shutting down still has all committed records, so there is no unclean
+    // election while it is registered.
     if !(unclean || mutated(Mutation::U1Unclean)) || members().any(is_available) {
         return None;
     }
 
-    // The last known leader tries first: it has the most records.
+    // The last known leader tries first, because it has the most records.
     let tries_first = |id: &BrokerId| {
         last_known == Some(*id) || (last_known != Some(me.id) && more_preferred().any(|other| other == *id))
     };
@@ -288,15 +327,16 @@ fn candidacy(
     Some((ElectionReason::Unclean, others.filter(|id| tries_first(id)).count()))
 }
 
-/// The replica that can take over the leadership from `from` now: in the ISR, registered, accepting leaderships; the first one in
-/// assignment order. A broker that recovers logs comes last.
+/// Returns a replica that can take over the leadership from `from` now, which is the first replica in the
+/// assignment for which [`may_take_over`] holds. A broker that is still recovering logs is chosen last.
 pub fn successor(image: &ClusterImage, state: &PartitionImage, from: BrokerId) -> Option<BrokerId> {
     let candidates =
         state.replicas.iter().copied().filter(|id| *id != from && may_take_over(image, state, *id));
     candidates.min_by_key(|id| image.recovers_logs(*id))
 }
 
-/// Rule U4: only a member of the ISR may take over a leadership.
+/// Returns whether the broker `id` may take over the leadership. It must accept leadership, and be a member
+/// of the ISR that has lost no data (rule U4).
 pub fn may_take_over(image: &ClusterImage, state: &PartitionImage, id: BrokerId) -> bool {
     let mut mine = state.isr.iter().filter(|entry| entry.id == id && state.replicas.contains(&id));
     accepts_leadership(image, id)
@@ -304,23 +344,27 @@ pub fn may_take_over(image: &ClusterImage, state: &PartitionImage, id: BrokerId)
             || mutated(Mutation::U4OutsideIsr))
 }
 
-/// A transfer of a leadership.
+/// A request to move the leadership of a partition to another replica.
 #[derive(Debug, Clone, Copy)]
 pub struct LeaderTransfer<'a> {
     /// The new leader. It must be able to take over ([`may_take_over`]).
     pub to: BrokerId,
-    /// Proves that the sender may do this: the leader's registration or the controller's candidate key.
+    /// The condition which proves that the sender may transfer the leadership: the leader's registration, or
+    /// the controller's candidate key.
     pub sender: Precondition,
-    /// The old leader, if it is shutting down: it leaves the ISR (rule U5).
+    /// The old leader, if it is shutting down and therefore leaves the ISR (rule U5).
     pub leaving: Option<BrokerId>,
-    /// `min.insync.replicas` as configured.
+    /// The configured `min.insync.replicas`, before it is limited to the number of replicas.
     pub min_insync_replicas: usize,
-    /// The reason, stored in the record.
+    /// The reason for the transfer, which is stored in the partition record.
     pub why: &'a str,
 }
 
-/// Computes the change that transfers a leadership; `None` if [`LeaderTransfer::to`] cannot take over in `image`, or leads already.
-/// Only a leader that shuts down hands over to a broker that recovers logs: any other can serve until that has ended.
+/// Computes the change that transfers a leadership. Returns `None` if [`LeaderTransfer::to`] already leads,
+/// or cannot take over according to the image in `at`.
+///
+/// Only a leader that is shutting down hands over to a broker that is still recovering logs. Any other leader
+/// can keep serving until that recovery has ended.
 pub fn hand_over(at: PartitionRef<'_>, hand_over: LeaderTransfer<'_>) -> Option<PartitionChange> {
     let (_, state) = at.found()?;
     let to = hand_over.to;
@@ -332,7 +376,8 @@ pub fn hand_over(at: PartitionRef<'_>, hand_over: LeaderTransfer<'_>) -> Option<
     transfer(at, hand_over)
 }
 
-/// Computes the change by which the leader `me` hands over to a member of the ISR or ELR that it may not reach (rule L15).
+/// Computes the change by which the leader `me`, which reaches too few replicas, hands over to the member
+/// `to` of the ISR or the ELR (rule L15). The leader may be unable to reach `to` itself.
 pub fn hand_over_when_cut_off(
     at: PartitionRef<'_>,
     me: ReplicaEntry,
@@ -357,12 +402,13 @@ pub fn hand_over_when_cut_off(
     transfer(at, LeaderTransfer { to, sender, leaving, min_insync_replicas, why: &why })
 }
 
-/// The broker that wrote `state` with [`hand_over_when_cut_off`].
+/// Returns the previous leader, if it wrote `state` with [`hand_over_when_cut_off`].
 pub fn cut_off_predecessor(state: &PartitionImage) -> Option<BrokerId> {
     state.why.strip_suffix(CUT_OFF)?.strip_prefix("broker ")?.parse().ok().map(BrokerId)
 }
 
-/// The change for a transfer to a replica that has all committed records. One from the ELR joins the ISR, as with a ballot.
+/// Computes the change that transfers the leadership to a replica that has all committed records. If that
+/// replica is in the ELR, it moves to the ISR, as it does in an election.
 fn transfer(at: PartitionRef<'_>, transfer: LeaderTransfer<'_>) -> Option<PartitionChange> {
     let LeaderTransfer { to, sender, leaving, min_insync_replicas, why } = transfer;
     let image = at.image;

@@ -1,16 +1,18 @@
+//! Tests ballots and transfers of the leadership.
+
 use ketcd_metadata::PartitionOutcome;
 use ketcd_metadata::image::PartitionImage;
 
 use super::*;
 use crate::testing::{World, entry, guarded, id, ids, topic};
 
-/// The ids in the ISR and the ELR that a ballot would write.
+/// Returns the broker ids in the ISR and in the ELR that a ballot would write.
 fn members_of(ballot: &Ballot) -> (Vec<i32>, Vec<i32>) {
     let value = &ballot.change.value.value;
     (ids(&value.isr), ids(&value.elr))
 }
 
-/// Replicas 1, 2, 3, led by 1, whose session has ended.
+/// Returns a partition with the replicas 1, 2 and 3, in which the session of the leader, broker 1, has ended.
 fn without_leader(edit: impl FnOnce(&mut PartitionImage)) -> World {
     let mut world = World::with(&[1, 2, 3], edit);
     world.leaves(1);
@@ -23,7 +25,7 @@ fn no_broker_sends_a_ballot_while_leader_is_registered() {
     assert!((1..=3).all(|broker| world.ballot(broker, 1).is_none()));
 }
 
-/// The case N46 of the simulation's scenarios.
+/// Covers scenario N46 of the simulation.
 #[test]
 fn leader_that_registers_again_needs_a_ballot() {
     let mut world = World::new(&[1, 2]);
@@ -33,7 +35,7 @@ fn leader_that_registers_again_needs_a_ballot() {
     assert_eq!((ballot.reason, ballot.rank), (ElectionReason::InSync, 0));
     assert!(matches!(world.submit(&ballot.change), PartitionOutcome::Written(_)));
     assert_eq!((world.state().leader, world.state().leader_epoch.get()), (Some(me), 1));
-    // Its old entry stays, because it lost no data.
+    // The leader's old entry stays in the ISR, because it has lost no data.
     assert_eq!(ids(&world.state().isr), [1, 2]);
 }
 
@@ -81,7 +83,7 @@ fn ballot_is_rejected_if_candidate_registered_again() {
     assert!(!world.takes(&ballot.change));
 }
 
-/// The case N44 of the simulation's scenarios.
+/// Covers scenario N44 of the simulation.
 #[test]
 fn ballot_from_stale_image_is_rejected_if_a_kept_member_lost_data() {
     guarded(&[Mutation::E10NoIntact], || {
@@ -132,11 +134,11 @@ fn unreadable_record_elects_no_leader() {
     assert_eq!(world.ballot_of(world.me(2), 1, true), None);
 }
 
-/// The case N12 of the simulation's scenarios.
+/// Covers scenario N12 of the simulation.
 #[test]
 fn elr_member_is_elected_if_no_isr_member_can_lead() {
     guarded(&[Mutation::U1LastKnownFirst], || {
-        // 1 and 2 are in the ISR, 3 is in the ELR.
+        // Brokers 1 and 2 are in the ISR, and broker 3 is in the ELR.
         let mut world = World::with(&[1, 2, 3], |state| state.elr = state.isr.split_off(2));
         world.restarts(1, false);
         world.restarts(2, false);
@@ -173,7 +175,7 @@ fn unregistered_member_moves_to_elr_if_isr_is_too_small_without_it() {
     });
 }
 
-/// The case N42 of the simulation's scenarios.
+/// Covers scenario N42 of the simulation.
 #[test]
 fn isr_member_that_may_return_intact_blocks_last_known_leader() {
     guarded(&[Mutation::U1UnknownIgnored], || {
@@ -198,7 +200,7 @@ fn elr_member_that_may_return_intact_blocks_last_known_leader() {
     });
 }
 
-/// The case N11 of the simulation's scenarios.
+/// Covers scenario N11 of the simulation.
 #[test]
 fn last_known_leader_is_elected_if_all_members_may_have_lost_data() {
     let mut world = World::new(&[1, 2, 3]);
@@ -208,7 +210,7 @@ fn last_known_leader_is_elected_if_all_members_may_have_lost_data() {
     assert_eq!((world.ballot(2, 2), world.ballot(3, 2)), (None, None));
     let ballot = world.ballot(1, 2).unwrap();
     assert_eq!((ballot.reason, members_of(&ballot)), (ElectionReason::LastKnownLeader, (vec![1], vec![])));
-    // The transaction compares that every member may have lost data.
+    // The transaction must confirm that every member may have lost data.
     let mut other = world.clone();
     other.image.intact.remove(&id(2));
     assert!(!other.takes(&ballot.change));
@@ -243,7 +245,8 @@ fn unclean_election_waits_for_no_offline_replica() {
     }
 }
 
-/// A restored etcd has no key that shows when a broker lost data, but the entries say so.
+/// A restored etcd has no key that shows when a broker lost data, but the entries of the partition record
+/// still show the loss.
 #[test]
 fn last_known_leader_is_elected_although_a_restored_etcd_knows_no_loss_of_the_others() {
     let mut world = World::new(&[1, 2]);
@@ -289,7 +292,8 @@ fn unclean_election_needs_permission_and_no_better_candidate() {
     let ballot = world.ballot_of(world.me(3), 1, true).unwrap();
     assert_eq!((ballot.reason, ballot.rank), (ElectionReason::Unclean, 1));
     assert_eq!((members_of(&ballot), ballot.change.value.value.recovering), ((vec![3], vec![]), true));
-    // 1 is registered again with all its data: no unclean election, even if it drains or stops.
+    // Broker 1 registers again with all its data. So there is no unclean election, even if it drains or
+    // stops.
     world.register(1, true);
     for (draining, stopping) in [(false, false), (true, false), (false, true)] {
         world.flags(1, draining, stopping);
@@ -325,7 +329,7 @@ fn successor_is_first_in_sync_replica_in_assignment_order() {
     assert_eq!(successor(&world.image, world.state(), id(1)), None);
 }
 
-/// The case N10 of the simulation's scenarios.
+/// Covers scenario N10 of the simulation.
 #[test]
 fn stopping_leader_hands_over_and_leaves_isr() {
     let mut world = World::with(&[1, 2, 3], |_| {});
@@ -384,7 +388,7 @@ fn hand_over_removes_members_that_lost_data_and_keeps_unregistered_ones() {
     assert_eq!(ids(&change.value.value.isr), [1, 2, 4]);
 }
 
-/// The case N13 of the simulation's scenarios.
+/// Covers scenario N13 of the simulation.
 #[test]
 fn changed_broker_epoch_ends_leadership_without_a_visible_deletion() {
     let mut world = World::with(&[1, 2], |_| {});
@@ -395,7 +399,7 @@ fn changed_broker_epoch_ends_leadership_without_a_visible_deletion() {
     assert_eq!(members_of(&world.ballot(2, 1).unwrap()), (vec![2], vec![]));
 }
 
-/// The case N24 of the simulation's scenarios.
+/// Covers scenario N24 of the simulation.
 #[test]
 fn all_members_stay_candidates_after_every_broker_restarted() {
     let mut world = World::with(&[1, 2, 3], |state| state.elr = state.isr.split_off(2));
@@ -411,7 +415,7 @@ fn all_members_stay_candidates_after_every_broker_restarted() {
     assert_eq!((ballot.reason, members_of(&ballot)), (ElectionReason::Eligible, (vec![1, 2, 3], vec![])));
 }
 
-/// The only replica restarted without its last records when a second one was added.
+/// The only replica restarted without its last records while a second replica was added.
 #[test]
 fn last_known_leader_tries_before_other_candidates_of_an_unclean_election() {
     let mut world = World::new(&[1, 2, 3]);

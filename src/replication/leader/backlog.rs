@@ -1,14 +1,18 @@
-//! What a follower that was away has to fetch before it joins the ISR (rule L5).
+//! Tracks the records that a returning follower must fetch before it joins the ISR (rule L5).
 //!
-//! Below `min.insync.replicas` the high watermark stands, but writes with acks=0 or 1 go on. A follower that joined at the high watermark
-//! could be elected as the preferred leader, and those records would be lost.
+//! While the ISR is smaller than `min.insync.replicas`, the high watermark does not move, but writes with
+//! `acks=0` or `acks=1` continue. If a follower joined as soon as it reached the high watermark, it could be
+//! elected as the preferred leader, and those records would be lost.
 
 use ketcd_base::types::Offset;
 
 /// The records that a follower lacked at one of its fetches.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Backlog {
+    /// The leader's log end offset at that fetch. The follower has fetched the backlog when it reaches this
+    /// offset.
     pub end: Offset,
+    /// The number of offsets that the follower lacked at that fetch.
     records: i64,
 }
 
@@ -17,8 +21,11 @@ impl Backlog {
         Self { end: leader_end, records: leader_end.get() - position.get() }
     }
 
-    /// What was written while the follower fetched this backlog is the next one, if it is clearly smaller. So a follower that can never
-    /// catch up joins too, and consumers can read what it has.
+    /// Returns the backlog after a fetch from `position`.
+    ///
+    /// When the follower has fetched this backlog, the records that were written in the meantime become the
+    /// next backlog, but only if they are fewer than three quarters of this one. So a follower that can never
+    /// catch up completely still joins the ISR, and consumers can read the records that it has.
     pub fn after_fetch(self, position: Offset, leader_end: Offset) -> Self {
         let next = Self::between(position, leader_end);
         if position >= self.end && next.records < self.records / 4 * 3 { next } else { self }

@@ -1,4 +1,8 @@
-//! The changes of the ISR that a leader proposes, and their outcomes (rules L4 to L6).
+//! Decides which changes of the ISR a leader writes to etcd, and handles their outcomes (rules L4 to L6).
+//!
+//! Each change replaces the partition record, which is the partition's state in etcd. The caller gets a
+//! change from [`Leader::propose`], marks it with [`Leader::sent`], and reports etcd's answer to
+//! [`Leader::outcome`].
 
 use std::time::Duration;
 
@@ -13,7 +17,8 @@ use super::{Follower, Leader, Pending};
 use crate::{election, members};
 
 impl Leader {
-    /// Whether this follower can now join the ISR. Cheap: called after every fetch.
+    /// Returns whether the follower `id` can join the ISR now. This runs after every fetch, so it must stay
+    /// cheap.
     pub fn may_grow(&self, id: BrokerId) -> bool {
         let near = |follower: &Follower| {
             !follower.in_isr
@@ -24,7 +29,8 @@ impl Leader {
         self.in_flight.is_none() && self.pending.is_none() && self.follower(id).is_some_and(near)
     }
 
-    /// Whether no change of the record is under way, and none can become due before the next append, fetch or image.
+    /// Returns whether no change of the partition record is under way, and no change can become due before
+    /// the next append, fetch or image.
     pub fn is_idle(&self) -> bool {
         let rests = |follower: &Follower| match follower.log_end {
             Some(log_end) if follower.in_isr => follower.may_join && log_end >= self.log_end,
@@ -34,8 +40,11 @@ impl Leader {
         is_settled && self.followers.iter().all(rests) && !self.is_cut_off()
     }
 
-    /// To be called before the first append after a pause. Followers do not repeat their positions of idle partitions, so those that have all
-    /// records get a third of `replica.lag.time.max.ms` to fetch the new ones (rule L6).
+    /// Gives each follower that has all records at least a third of `replica.lag.time.max.ms` to fetch the
+    /// next ones (rule L6).
+    ///
+    /// Call this before the first append after a pause. Followers do not repeat their positions for idle
+    /// partitions, so they would otherwise seem to have lagged for the whole pause.
     pub fn end_idle(&mut self, now: Duration) {
         let at_least = now.saturating_sub(self.rules.lag_max - self.rules.lag_max / 3);
         for follower in self.followers.iter_mut().filter(|follower| follower.log_end >= Some(self.log_end)) {
@@ -44,10 +53,17 @@ impl Leader {
         }
     }
 
-    /// The next change of the record that this leader needs, if any: a hand-over (rule L15), members that leave (rules L6, L14), followers
-    /// that join (rule L5), the end of the recovery (rule L13), the removal of the ELR (rule U2), or a write that settles an unknown
-    /// outcome (rule E9). The caller reports the change as sent ([`Leader::sent`]) and later its outcome ([`Leader::outcome`]). `image`
-    /// must contain the record that was observed last. `None` while an outcome is outstanding.
+    /// Returns the next change of the partition record that this leader needs. It can be:
+    ///
+    /// - a hand-over of the leadership (rule L15),
+    /// - the removal of members from the ISR (rules L6, L14), or the addition of followers (rule L5),
+    /// - the end of the recovery after an unclean election (rule L13),
+    /// - the clearing of the ELR (rule U2), or
+    /// - a write that settles the unknown outcome of an earlier change (rule E9).
+    ///
+    /// Returns `None` if nothing is needed, or while the outcome of a change is outstanding. The image in
+    /// `at` must contain the partition record that was observed last. The caller reports the change as sent
+    /// ([`Leader::sent`]), and later reports its outcome ([`Leader::outcome`]).
     pub fn propose(&self, at: PartitionRef<'_>, now: Duration) -> Option<PartitionChange> {
         let image = at.image;
         let waits =
@@ -80,8 +96,9 @@ impl Leader {
         if !self.committed.recovering || mutated(Mutation::L13ExpandBeforeRecovered) {
             for follower in &self.followers {
                 let id = &follower.id;
-                // A member that lags may still be at the high watermark, because it holds it back. It leaves in this change and may
-                // join in a later one. A member that lost data leaves and joins in the same change.
+                // A member that lags may still be at the high watermark, because it holds the high watermark
+                // back. So it leaves in this change, and may rejoin only in a later one. A member that may
+                // have lost data can leave and rejoin in the same change.
                 let lags = self
                     .committed
                     .isr
@@ -93,7 +110,8 @@ impl Leader {
                 {
                     isr.push(ReplicaEntry { id: *id, epoch });
                     reasons.push(format!("{id} has caught up"));
-                    // The broker has the epoch that fetched, and has neither begun to shut down nor restarted since (rule E4).
+                    // etcd must confirm that the broker still has the epoch with which it fetched, and has
+                    // neither restarted nor begun to shut down since (rule E4).
                     if !mutated(Mutation::E4NoEpoch) {
                         preconditions.push(Precondition::RegistrationUnchanged {
                             broker: *id,
@@ -121,7 +139,7 @@ impl Leader {
         })
     }
 
-    /// The members that stay in the ISR. Adds to `reasons` why the others leave.
+    /// Returns the members that stay in the ISR, and adds to `reasons` why each other member leaves.
     fn remaining_members(
         &self,
         image: &ClusterImage,
@@ -142,7 +160,8 @@ impl Leader {
         isr
     }
 
-    /// Why an entry is removed from the ISR; `None` if it stays. The leader itself stays (rule L6).
+    /// Returns why `entry` must leave the ISR, or `None` if it stays. The leader never removes itself
+    /// (rule L6).
     fn removal_reason(
         &self,
         entry: ReplicaEntry,
@@ -164,12 +183,14 @@ impl Leader {
             return Some("it is stopping");
         }
         let follower = self.follower(entry.id)?;
-        // A follower that has all records does not lag, even if it has not fetched recently (`ReplicaState.isCaughtUp`).
+        // A follower that has all records does not lag, even if it has not fetched recently
+        // (`ReplicaState.isCaughtUp` in Kafka).
         let has_all = follower.log_end.is_some_and(|log_end| log_end >= self.log_end);
         (!has_all && !follower.is_caught_up(now, self.rules.lag_max)).then_some("it lags behind")
     }
 
-    /// The broker epoch with which a follower may join now (rule L5); `None` if it may not.
+    /// Returns the broker epoch with which a follower may join the ISR now, or `None` if it may not join
+    /// (rule L5).
     fn joining_epoch(&self, id: BrokerId, follower: &Follower, image: &ClusterImage) -> Option<BrokerEpoch> {
         let registered = follower.registered?;
         let current = image.brokers.get(&id).is_some_and(|live| live.epoch == registered);
@@ -179,8 +200,11 @@ impl Leader {
         self.has_joining_position(follower).then_some(registered)
     }
 
-    /// Whether the follower has caught up (rule L5): its position is known in this epoch, and is neither below the
-    /// high watermark nor below the start of the epoch. Before that start the high watermark may be stale.
+    /// Returns whether the follower has caught up far enough to join the ISR (rule L5).
+    ///
+    /// Its position must be known in this epoch, and must have reached both the high watermark and the start
+    /// of the epoch, because a high watermark below that start may be stale. The follower must also have
+    /// dropped the records that DeleteRecords has deleted, and fetched its backlog.
     fn has_joining_position(&self, follower: &Follower) -> bool {
         let log_end = match follower.log_end {
             Some(log_end) => log_end,
@@ -193,9 +217,12 @@ impl Leader {
             && !self.fetches_backlog(follower)
     }
 
-    /// Rewrites the record without a change, comparing the same partition epoch as the change with the unknown outcome. Afterwards
-    /// the record has changed, so that outcome is settled. The entries' data is not compared: nothing new is decided, and an entry
-    /// that lost data meanwhile must not make this write fail.
+    /// Returns a change that writes the partition record again with the same leader and members, to settle an
+    /// earlier change whose outcome is unknown.
+    ///
+    /// Both changes compare the same partition epoch, so the earlier change can no longer be committed after
+    /// this one. The rewrite does not check whether members have lost data: it decides nothing new, and such
+    /// a loss must not make it fail.
     fn rewrite_unchanged(&self, at: PartitionRef<'_>) -> Option<PartitionChange> {
         let preconditions = vec![Precondition::BrokerEpochCurrent(self.me)];
         let change = at.change(preconditions, |value| {
@@ -204,9 +231,11 @@ impl Leader {
         (change.read == self.pending.as_ref()?.read).then_some(change)
     }
 
-    /// Marks `change`, which this leader has just proposed, as sent: its ISR belongs to the maximal ISR from now on (rule L4), and
-    /// the caller must report its outcome in every case. No other call may come between the proposal and this one, else the high
-    /// watermark could pass a joining follower.
+    /// Marks `change`, which this leader has just proposed, as sent. From now on, the ISR in `change` belongs
+    /// to the maximal ISR (rule L4). The caller must report the outcome in every case.
+    ///
+    /// No other call may come between [`Leader::propose`] and this call. Otherwise the high watermark could
+    /// pass a follower that is joining.
     pub fn sent(&mut self, change: &PartitionChange) {
         if self.pending.is_none() {
             let isr = change.value.value.isr.clone();
@@ -215,24 +244,27 @@ impl Leader {
         self.in_flight = Some(change.read);
     }
 
-    /// Applies the outcome of a change that compares `read`. An outcome of an earlier change is ignored: this leader was interrupted in its
-    /// epoch after it sent that change, and has settled it since ([`Leader::resume`]).
+    /// Applies the outcome of the change that compared the partition epoch `read`.
+    ///
+    /// The outcome of an earlier change is ignored. Such an outcome arrives if the leader's role was
+    /// interrupted after it sent that change, and the leader has settled the change since
+    /// ([`Leader::resume`]).
     pub fn outcome(&mut self, read: PartitionEpoch, outcome: &PartitionOutcome) {
         if self.in_flight != Some(read) && !mutated(Mutation::L4OtherOutcome) {
             return;
         }
         self.in_flight = None;
-        // An image has already shown a newer record.
+        // If nothing is pending, an image has already shown a newer partition record.
         let Some(pending) = &mut self.pending else { return };
         match outcome {
-            // The record has changed. The change stays pending until the image shows it; until then the maximal ISR applies (rule
-            // L4).
+            // The change stays pending until an image shows the new partition record. Until then, the maximal
+            // ISR applies (rule L4).
             PartitionOutcome::Written(_) => {}
             PartitionOutcome::Unknown { .. } if !mutated(Mutation::E9UnknownIsRejected) => {
                 pending.outcome_unknown = true
             }
-            // The rewrite failed, which does not reveal the outcome of the change before it. A newer image or the next rewrite does
-            // (rule E9).
+            // The rewrite has failed, which says nothing about the change that it was meant to settle. A
+            // newer image or the next rewrite will settle that change (rule E9).
             _ if pending.outcome_unknown => {}
             _ => self.pending = None,
         }

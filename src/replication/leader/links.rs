@@ -1,8 +1,15 @@
-//! What a leader does when links to its followers break: it removes them early (rule L14), or hands over (rule L15).
+//! Decides what a leader does when the network links to its followers break. It either removes those
+//! followers from the ISR early (rule L14), or hands the leadership over (rule L15). [`crate::links`] decides
+//! when a link counts as broken.
 //!
-//! A leader with one follower cannot tell which of the two is cut off, so it stays. If all links between brokers are broken, each leadership goes
-//! round, and again after a pause that doubles. If some replicas reach etcd, but fewer than `min.insync.replicas`, those take over, and writes
-//! with `acks=all` wait for the others.
+//! Three cases have no good outcome:
+//!
+//! - A leader with only one follower cannot tell which of the two brokers is cut off, so it keeps the
+//!   leadership.
+//! - If all links between the brokers are broken, the leadership passes from replica to replica until it
+//!   comes back. It goes round again after a pause that doubles each time.
+//! - If some replicas reach etcd, but fewer than `min.insync.replicas`, those replicas take over, and writes
+//!   with `acks=all` wait for the others.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -24,16 +31,19 @@ pub struct HandOver {
     decided_at: Duration,
 }
 
-/// What a replica knows from all its leader epochs.
+/// What a replica remembers from all the epochs in which it has led.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct LeaderHistory {
+    /// The replica's last decision to hand over because it reached too few replicas.
     pub last_hand_over: Option<HandOver>,
-    /// Producers with acks=0 or 1 write to it. They would lose all that it has taken since it was cut off.
+    /// Whether the replica has accepted writes with `acks=0` or `acks=1`. A hand-over would lose all such
+    /// records that it has accepted since it was cut off.
     pub has_unreplicated_writes: bool,
 }
 
 impl Leader {
-    /// Applies the newest state of the links, before [`Leader::propose`].
+    /// Applies the newest state of the links, and decides whether to hand over. Call this before
+    /// [`Leader::propose`].
     pub fn observe_links(
         &mut self,
         links: &Arc<LinkTable>,
@@ -48,7 +58,7 @@ impl Leader {
         self.cut_off_predecessor =
             self.cut_off_predecessor.filter(|id| self.follower(*id).is_some_and(is_awaited));
 
-        // A hand-over that was sent may still take effect.
+        // A hand-over that was sent may still take effect, so the decision must not change.
         if self.hand_over.is_some() && self.pending.is_some() {
             return;
         }
@@ -64,12 +74,14 @@ impl Leader {
         self.hand_over
     }
 
-    /// Whether records that only this leader has would be lost, because it hands over to a replica that cannot fetch them.
+    /// Returns whether writes with `acks=0` or `acks=1` must be refused. The leader is handing over to a
+    /// replica that cannot fetch from it, so their records would be lost.
     pub fn refuses_unreplicated_writes(&self) -> bool {
         self.hand_over.is_some() && !mutated(Mutation::L15TakesRecords)
     }
 
-    /// Whether the last leader can be removed from the ISR as soon as enough followers have fetched.
+    /// Returns whether the previous leader, which handed over because it was cut off, can be removed from the
+    /// ISR as soon as enough followers have fetched.
     pub const fn waits_to_remove_predecessor(&self) -> bool {
         self.cut_off_predecessor.is_some() && self.links.is_some()
     }
@@ -82,13 +94,14 @@ impl Leader {
         self.link(follower).map_or(LinkState::Up, Link::state)
     }
 
-    /// The broken links to followers that are registered and do not stop.
+    /// Returns the broken links to followers that are registered and not shutting down.
     fn broken_links(&self) -> impl Iterator<Item = &Link> {
         let others = self.followers.iter().filter(|follower| follower.may_join);
         others.filter_map(|other| self.link(other)).filter(|link| link.state() == LinkState::Broken)
     }
 
-    /// Whether this leader reaches too few replicas for acks=all, although the others would be enough without it.
+    /// Returns whether this leader reaches too few replicas for `acks=all`, although the other replicas would
+    /// be enough without it.
     pub fn is_cut_off(&self) -> bool {
         let others =
             self.followers.iter().filter(|other| other.may_join && !self.is_catching_up(other)).count();
@@ -96,14 +109,18 @@ impl Leader {
         reachable < self.min_isr() && others >= self.min_isr()
     }
 
-    /// Whether a follower is reachable but still copies the log, as in a reassignment. It cannot acknowledge a write for any leader yet.
+    /// Returns whether a follower is reachable but is still copying the log, for example in a reassignment.
+    /// Such a follower cannot acknowledge a write for any leader yet.
     fn is_catching_up(&self, follower: &Follower) -> bool {
         let is_behind = follower.log_end.is_some_and(|end| end < self.high_watermark);
         !follower.in_isr && is_behind && self.link_state(follower) != LinkState::Broken
     }
 
-    /// Whether the leadership has gone round and come back, because all links are broken. Only another attempt can show that the others
-    /// reach each other again, so there is one after a pause, unless it would lose records.
+    /// Returns whether this leader should not hand over again for now, because it already did so during the
+    /// same failure and the leadership has come back. That happens when all links are broken.
+    ///
+    /// Only another hand-over can show whether the other brokers reach each other again. So the leader tries
+    /// again after a pause, unless that would lose records written with `acks=0` or `acks=1`.
     fn has_tried_hand_over(&self, history: LeaderHistory, now: Duration) -> bool {
         let Some(last) = history.last_hand_over else { return false };
         if last.epoch == self.epoch || !self.began_with_hand_over || mutated(Mutation::L15Repeats) {
@@ -117,8 +134,12 @@ impl Leader {
         })
     }
 
-    /// The next replica after this one that can lead. With the first of the assignment, two brokers would only hand over to each other.
-    /// With writes that were not replicated, it is the one that has most of them.
+    /// Chooses the replica to which this leader hands over when it is cut off.
+    ///
+    /// The successor is the next replica after this one in the assignment that can lead. If each leader chose
+    /// the first replica instead, two brokers would only hand over to each other. If the leader has accepted
+    /// writes with `acks=0` or `acks=1`, the successor is the member of the ISR that has the most records,
+    /// and it must not lack a backlog.
     fn successor(&self, image: &ClusterImage, history: LeaderHistory, now: Duration) -> Option<BrokerId> {
         let replicas = &self.committed.replicas;
         let place = replicas.iter().position(|id| *id == self.me.id)?;
@@ -137,32 +158,37 @@ impl Leader {
         in_sync.min_by_key(|id| image.recovers_logs(*id)).or_else(|| others.find(is_eligible))
     }
 
-    /// Whether a member of the ISR lacks more than what this leader took while it was finding the link broken.
+    /// Returns whether the member `id` of the ISR lacks more records than those that this leader accepted
+    /// while it was detecting the broken link. A hand-over to that member would lose them.
     fn lacks_backlog(&self, id: BrokerId, now: Duration) -> bool {
         let Some(follower) = self.follower(id) else { return true };
         let is_late =
             |link: &Link| link.is_long_broken(now) && self.waits_for(link.reaction_time(), now).contains(&id);
-        // Since an earlier decision for this follower, no such records were taken.
+        // If this follower was already chosen, the leader has refused `acks=0` and `acks=1` since then, so
+        // the time that has passed does not matter.
         let is_chosen = self.hand_over.is_some_and(|hand_over| hand_over.to == id);
         let is_behind = follower.was_far_behind || follower.log_end < follower.joined_at;
         is_behind || (!is_chosen && self.link(follower).is_some_and(is_late))
     }
 
-    /// Whether a follower that has returned still fetches what was written with acks=0 or 1 in the meantime.
+    /// Returns whether a returning follower is still fetching the records that were written with `acks=0` or
+    /// `acks=1` while it was away.
     pub(super) fn fetches_backlog(&self, follower: &Follower) -> bool {
         let is_behind = follower.log_end.is_some_and(|end| end < follower.backlog.end);
         self.has_unreplicated_writes && is_behind && !mutated(Mutation::L15LosesBacklog)
     }
 
-    /// The smallest ISR that an early removal may leave. A leader that remains alone may be the one that is cut off.
+    /// Returns the smallest ISR that an early removal may leave. It has at least two members, because a
+    /// leader that would remain alone may itself be the broker that is cut off.
     fn smallest_early_isr(&self) -> usize {
         if mutated(Mutation::L14BelowTwo) { self.min_isr() } else { self.min_isr().max(2) }
     }
 
-    /// Whether `member` leaves `isr` before it has lagged for `replica.lag.time.max.ms`.
+    /// Returns whether `member` is removed from `isr` because of a broken link, before it has lagged for
+    /// `replica.lag.time.max.ms`.
     pub(super) fn leaves_early(&self, member: BrokerId, isr: &[ReplicaEntry]) -> bool {
         let Some(follower) = self.follower(member) else { return false };
-        // An idle partition costs no change in etcd.
+        // A follower that has all records stays, so that idle partitions cause no writes to etcd.
         if follower.log_end >= Some(self.log_end) {
             return false;
         }
@@ -170,7 +196,8 @@ impl Leader {
         let others =
             isr.iter().filter(|entry| entry.id != member).filter_map(|entry| self.follower(entry.id));
         let responding = if self.waits_to_remove_predecessor() && self.cut_off_predecessor == Some(member) {
-            // That broker has found the link broken. Finding it again would stop the writes for twice the time.
+            // The previous leader has already found the link broken. Detecting that again here would block
+            // the writes for twice as long.
             others
                 .filter(|other| other.log_end.is_some() && self.link_state(other) != LinkState::Broken)
                 .count()
@@ -185,7 +212,8 @@ impl Leader {
         1 + responding >= self.smallest_early_isr()
     }
 
-    /// Whether a follower stays outside of the ISR until its link is up. Each further failure of a member would stop the writes again.
+    /// Returns whether a follower must stay outside the ISR until its link is up, because the ISR is large
+    /// enough without it. If it joined, each further failure of the link would block the writes again.
     pub(super) fn waits_for_link(&self, follower: &Follower) -> bool {
         if self.link_state(follower) == LinkState::Up || mutated(Mutation::L14NoPause) {
             return false;
@@ -201,7 +229,8 @@ mod tests {
     use super::*;
     use crate::testing::{World, at, id, secs};
 
-    /// The leader has taken 100 records with acks=1. Its links break when brokers 2 and 3 have fetched up to `positions` after `seconds`.
+    /// Returns the successor of a leader that has accepted 100 records with `acks=1`. Its links break after
+    /// `seconds`, when brokers 2 and 3 have fetched up to `positions`.
     fn successor_after(seconds: u64, positions: [i64; 2]) -> Option<BrokerId> {
         let world = World::new(&[1, 2, 3]);
         let now = secs(seconds);
@@ -212,7 +241,8 @@ mod tests {
         successor_when_cut_off(&world, &mut leader, now)
     }
 
-    /// The links to brokers 2 and 3 break, and the leader has taken writes with acks=1.
+    /// Breaks the links to brokers 2 and 3 of a leader that has accepted writes with `acks=1`, and returns
+    /// the successor that it chooses.
     fn successor_when_cut_off(world: &World, leader: &mut Leader, now: Duration) -> Option<BrokerId> {
         let mut links = LinkTable::new();
         for follower in [2, 3] {

@@ -1,8 +1,29 @@
-//! The leader of a partition: high watermark and changes of the ISR (rules L1 to L7). Pure.
+//! Tracks the followers of a partition that this broker leads, and decides how the high watermark and the ISR
+//! change (rules L1 to L7). This module does no I/O.
 //!
-//! The caller passes appends, fetches, images and the outcomes of changes, and reads the high watermark and the next change of the
-//! ISR. It passes only fetches of this leader epoch whose log does not diverge (rules L3, L10). Times are readings of the caller's
-//! clock ([`Clock::elapsed`](ketcd_base::types::Clock::elapsed)). There is one value per led partition and leader epoch.
+//! There is one [`Leader`] for each led partition and leader epoch. The caller reports appends, fetches, new
+//! metadata images and the outcomes of its writes to etcd, and reads back the high watermark and the next
+//! change of the ISR. It must report only fetches that carry this leader epoch and whose log does not diverge
+//! from the leader's log (rules L3, L10). All times are readings of the caller's clock
+//! ([`Clock::elapsed`](ketcd_base::types::Clock::elapsed)).
+//!
+//! Unlike in Kafka, the leader itself writes changes of the ISR to the *partition record*, which is the
+//! partition's state in etcd. The *partition epoch* is the etcd revision of that record. The *maximal ISR*
+//! consists of the members in the record and the followers that a pending change adds (rule L4).
+//!
+//! # Example
+//!
+//! Broker 1 leads, the ISR is `[1, 2, 3]`, and `min.insync.replicas` is 2. The leader's log ends at offset
+//! 100, and the high watermark is 90.
+//!
+//! 1. Broker 2 fetches from offset 100, and broker 3 from offset 95 ([`Leader::fetched`]).
+//!    [`Leader::advance`] moves the high watermark to 95.
+//! 2. Broker 3 stops fetching. After `replica.lag.time.max.ms`, [`Leader::propose`] returns a change to the
+//!    ISR `[1, 2]`. The caller marks the change as sent ([`Leader::sent`]) and writes it to etcd.
+//! 3. The high watermark stays at 95, because etcd may reject the change, and broker 3 could then still be
+//!    elected.
+//! 4. An image shows the new ISR ([`Leader::observe`]). The next call of `advance` moves the high watermark
+//!    to 100.
 
 mod backlog;
 mod isr;
@@ -23,14 +44,15 @@ use super::links::LinkTable;
 use super::replica_selector::ReplicaView;
 use super::{election, members};
 
-/// The configuration of the leader.
+/// The settings that a leader applies to its partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rules {
-    /// `min.insync.replicas` as configured.
+    /// The configured `min.insync.replicas`, before it is limited to the number of replicas.
     pub min_insync_replicas: usize,
-    /// `replica.lag.time.max.ms`.
+    /// `replica.lag.time.max.ms`: how long a member of the ISR may lag before it is removed.
     pub lag_max: Duration,
-    /// Consumers may read from followers (`replica.selector.class`): a new high watermark wakes the followers' fetches.
+    /// Whether consumers may read from followers (`replica.selector.class`). If they may, a new high
+    /// watermark wakes the waiting fetches of the followers.
     pub followers_serve: bool,
 }
 
@@ -45,86 +67,142 @@ pub enum FollowerFetchError {
     StaleBrokerEpoch,
 }
 
-/// The leader of one partition in one leader epoch.
+/// The state of one partition's leader in one leader epoch.
 #[derive(Debug, Clone)]
 pub struct Leader {
-    /// This broker, with the broker epoch that leads.
+    /// This broker's id, and the broker epoch of the registration with which it leads.
     pub me: ReplicaEntry,
+    /// The leader epoch. It never changes: a new epoch gets a new `Leader`.
     pub epoch: LeaderEpoch,
     pub rules: Rules,
-    /// The start offset of this epoch (rule C2).
+    /// The leader's log end offset when it took its role in this epoch. Until the high watermark reaches this
+    /// offset, the previous leader may have reported a higher one (rule C2).
+    ///
+    /// Invariant: `epoch_start <= log_end`.
     pub epoch_start: Offset,
+    /// The leader's log end offset. It never decreases.
     log_end: Offset,
+    /// The offset below which all records are committed.
+    ///
+    /// Invariant: `high_watermark <= log_end`, and the high watermark never decreases (rule L3). It may be
+    /// below `epoch_start`, because a new leader begins with the value that it knew as a follower.
     high_watermark: Offset,
-    /// DeleteRecords has deleted the records before this offset in this epoch. A follower that still has them may not join the ISR, because
-    /// the request has not waited for it.
+    /// The offset before which DeleteRecords has deleted the records in this epoch. It never decreases. A
+    /// follower that still has such records may not join the ISR, because the request has not waited for that
+    /// follower.
     deleted_before: Offset,
-    /// An offset above the high watermark, and since when the log has reached it.
+    /// An earlier log end offset that is not committed yet, and the time at which [`Leader::advance`] first
+    /// saw it. It shows how long writes have been waiting for the followers.
+    ///
+    /// Invariant: `high_watermark < offset <= log_end`.
     uncommitted: Option<(Offset, Duration)>,
-    /// The newest observed state of the record, on which decisions are based.
+    /// The newest partition record that this leader has seen in an image. All decisions are based on it.
+    ///
+    /// Invariant: its leader epoch equals `epoch`, and its partition epoch never decreases (rule E14).
     pub committed: Arc<PartitionImage>,
-    /// See [`Leader::isr_size`].
+    /// The value of [`Leader::isr_size`], computed again for each image.
+    ///
+    /// Invariant: `isr_size <= committed.isr.len()`.
     isr_size: usize,
-    /// Brokers in the ELR that have not lost data.
+    /// The brokers in `committed.elr`, except those that may have lost data. It is computed again for each
+    /// image.
     eligible: Vec<BrokerId>,
+    /// The change of the ISR that was sent to etcd, until it has failed or an image shows a newer partition
+    /// record. There is at most one such change (rule L4).
+    ///
+    /// Invariant: `committed.partition_epoch <= pending.read`.
     pending: Option<Pending>,
-    /// The partition epoch that the last change compares, until its outcome arrives. Outlives `pending`: an image may show the change
-    /// before its outcome arrives, and that outcome must not be taken for the outcome of the next change.
+    /// The partition epoch that the last sent change compares, until the outcome of that change arrives. This
+    /// field can outlive `pending`: an image may show a change before its outcome arrives, and the late
+    /// outcome must not be mistaken for the outcome of the next change.
+    ///
+    /// Invariant: nothing is proposed while this is set. If `pending` is set too, this equals `pending.read`.
     in_flight: Option<PartitionEpoch>,
-    /// All replicas except the leader, by id. A map would need ten times the memory for two entries.
+    /// The state of each follower. A map would need ten times the memory for two entries.
+    ///
+    /// Invariant: there is exactly one entry for each broker in `committed.replicas` except the leader, and
+    /// the entries are sorted by id.
     followers: Vec<Follower>,
-    /// `None` while the early reactions to broken links are off.
+    /// The state of the links to the other brokers. It is `None` until [`Leader::observe_links`] is called,
+    /// which never happens if the early reactions to broken links are turned off.
     links: Option<Arc<LinkTable>>,
+    /// The decision to hand the leadership over because too few followers are reachable (rule L15).
+    ///
+    /// Invariant: once set, the decision is neither changed nor dropped while `pending` is set, because a
+    /// hand-over that was sent may still take effect.
     hand_over: Option<HandOver>,
-    /// See [`LeaderHistory::has_unreplicated_writes`].
+    /// Whether this replica has accepted writes with `acks=0` or `acks=1`. It is a copy of
+    /// [`LeaderHistory::has_unreplicated_writes`].
     has_unreplicated_writes: bool,
-    /// The last leader handed over because of broken links.
+    /// Whether this epoch began because the previous leader reached too few replicas and handed over.
     began_with_hand_over: bool,
-    /// That leader, until it fetches or has left the ISR.
+    /// The previous leader, if it handed over because it reached too few replicas. It is forgotten when that
+    /// broker has fetched or has left the ISR.
+    ///
+    /// Invariant: this is set only if `began_with_hand_over` is true.
     cut_off_predecessor: Option<BrokerId>,
 }
 
-/// A change of the ISR that is not complete (rule L4): one at a time.
+/// A change of the ISR that was sent to etcd, and that no image has shown yet (rule L4).
 #[derive(Debug, Clone)]
 struct Pending {
-    /// The partition epoch that its transaction compares.
+    /// The partition epoch that the transaction compares. The change can succeed only while the partition
+    /// record has this epoch.
     read: PartitionEpoch,
+    /// The ISR that the change writes.
     isr: Vec<ReplicaEntry>,
-    /// The outcome is unknown: nothing else is proposed until the record has changed (rule E9).
+    /// Whether the outcome of the transaction was lost. etcd may still commit it, so no other change of the
+    /// ISR is proposed until the partition record has changed (rule E9).
     outcome_unknown: bool,
 }
 
-/// A change of the ISR whose leadership ended before its outcome was known.
+/// A change of the ISR that was still pending when the leader's role was interrupted. etcd may still commit
+/// it.
 #[derive(Debug, Clone)]
 pub struct UnsettledChange {
     epoch: LeaderEpoch,
     pending: Pending,
 }
 
+/// What the leader knows about one follower.
 #[derive(Debug, Clone, Default)]
 struct Follower {
     id: BrokerId,
-    /// Its broker epoch in the newest image; `None` while it is not registered.
+    /// The follower's broker epoch in the newest image, or `None` while its broker is not registered.
     registered: Option<BrokerEpoch>,
-    /// `mod_revision` of that registration.
+    /// The `mod_revision` of the follower's registration in etcd, or 0 while its broker is not registered. A
+    /// change that adds the follower to the ISR compares this revision (rule E4).
     registration: i64,
-    /// It is registered and not shutting down: it may join the ISR.
+    /// Whether the follower's broker is registered and not shutting down, which it must be to join the ISR.
+    ///
+    /// Invariant: this is true only if `registered` is set.
     may_join: bool,
-    /// Its log end at its last fetch in this leader epoch and with this broker epoch; `None`: unknown (rule L1).
+    /// The follower's log end offset at its last fetch, or `None` while that is unknown (rule L1).
+    ///
+    /// Invariant: the offset comes from a fetch in this leader epoch with the broker epoch in `registered`
+    /// (rule L3). It is forgotten when `registered` changes, and when the follower leaves the ISR.
     log_end: Option<Offset>,
-    /// Its log start at its last fetch.
+    /// The follower's log start offset at its last fetch.
     log_start: Offset,
-    /// The last time when it had all records of the leader. For a member of the ISR this begins with the start of the epoch or the
-    /// time when it joined; `None`: never in this leader epoch and broker epoch.
+    /// The last time at which the follower had all records of the leader. A member of the ISR also counts as
+    /// caught up at the start of the epoch, and at the time when it joined. `None` means that the follower
+    /// has not caught up since this epoch began, since it left the ISR, or since it registered again.
     caught_up_at: Option<Duration>,
-    /// The time of its last fetch, and the leader's log end at that time.
+    /// The time of the follower's last fetch, and the leader's log end offset at that time.
+    ///
+    /// Invariant: this is set exactly if `log_end` is set.
     last_fetch: Option<(Duration, Offset)>,
-    /// It was far behind when it last received records. Later fetches from the same position show the link, not the follower.
+    /// Whether the follower had not caught up for a third of `replica.lag.time.max.ms` when it last received
+    /// records. Later fetches from the same position do not change this, because they show a bad link and not
+    /// a slow follower.
     was_far_behind: bool,
+    /// The records that the follower must fetch before it joins the ISR, if the leader accepts writes with
+    /// `acks=0` or `acks=1` (rule L5).
     backlog: Backlog,
-    /// It is in the committed ISR.
+    /// Whether the follower is in the ISR of [`Leader::committed`]. A pending change does not affect this.
     in_isr: bool,
-    /// The leader's log end when it joined the ISR in this epoch. It joins at the high watermark, which may be far below.
+    /// The leader's log end offset at the time when the follower joined the ISR in this epoch. A follower
+    /// joins when it reaches the high watermark, which may be far below this offset.
     joined_at: Option<Offset>,
 }
 
@@ -135,7 +213,8 @@ impl Follower {
 }
 
 impl Leader {
-    /// Begins an epoch (rule L1): no follower's position is known, and the high watermark is this replica's own.
+    /// Begins a leader epoch (rule L1). No follower's position is known yet, and the high watermark starts at
+    /// the value that this replica already had.
     pub fn new(
         me: ReplicaEntry,
         committed: &Arc<PartitionImage>,
@@ -174,13 +253,16 @@ impl Leader {
         leader
     }
 
-    /// A change of the ISR that may still take effect. It outlives this value if the broker leads again in the same epoch.
+    /// Returns the change of the ISR that may still take effect, if there is one. The caller keeps it when
+    /// the role ends, and passes it to [`Leader::resume`] in case the broker leads again in the same epoch.
     pub fn unsettled(&self) -> Option<UnsettledChange> {
         let pending = self.pending.clone()?;
         Some(UnsettledChange { epoch: self.epoch, pending: Pending { outcome_unknown: true, ..pending } })
     }
 
-    /// Continues an epoch that was interrupted while `unsettled` was on its way (rules L4, E9).
+    /// Makes `unsettled` pending again after the leader's role was interrupted (rules L4, E9). Does nothing
+    /// if the change belongs to another leader epoch, or if the partition record has changed since it was
+    /// sent.
     pub fn resume(&mut self, unsettled: UnsettledChange) {
         let UnsettledChange { epoch, pending } = unsettled;
         if epoch == self.epoch && self.committed.partition_epoch <= pending.read {
@@ -192,34 +274,40 @@ impl Leader {
         self.high_watermark
     }
 
-    /// Whether the ISR is large enough for acks=all (rule L7).
+    /// Returns whether the ISR is large enough for writes with `acks=all` (rule L7).
     pub fn has_min_isr(&self) -> bool {
         self.isr_size >= self.min_isr() || mutated(Mutation::L7NoMinIsr)
     }
 
-    /// `min.insync.replicas`, limited to the number of replicas that are not being added.
+    /// Returns `min.insync.replicas`, limited to the number of replicas. Replicas that a reassignment is
+    /// adding do not count.
     pub fn min_isr(&self) -> usize {
         members::min_isr_of(self.rules.min_insync_replicas, &self.committed)
     }
 
-    /// The number of entries in the committed ISR that have not lost data. The leader's own entry always counts: its log is the
-    /// authoritative one, also if it is the last known leader or the only replica (rule U1).
+    /// Returns the size of the committed ISR, without the members that may have lost data. The leader's own
+    /// entry always counts, because its log is authoritative even if it leads only as the last known leader
+    /// or as the only replica (rule U1).
     pub const fn isr_size(&self) -> usize {
         self.isr_size
     }
 
-    /// Whether this broker is the only member of the ISR although there are other replicas.
+    /// Returns whether this broker is the only member of the maximal ISR although the partition has other
+    /// replicas.
     pub fn is_alone(&self) -> bool {
         self.committed.replicas.len() > 1 && self.in_sync_followers().next().is_none()
     }
 
-    /// The other members of the maximal ISR.
+    /// Returns the followers in the maximal ISR: the committed members, and those that a pending change adds.
     pub fn in_sync_followers(&self) -> impl Iterator<Item = BrokerId> {
         self.maximal_isr().filter(|id| *id != self.me.id)
     }
 
-    /// Applies a newer image: the record, the registrations, and which brokers may have lost data. Older states of the record are
-    /// ignored (rule E14). Returns whether a live follower has to fetch again before its position counts.
+    /// Applies a newer metadata image: the partition record `state`, the registrations of the brokers, and
+    /// which brokers may have lost data. An older partition record than the one already applied is ignored
+    /// (rule E14).
+    ///
+    /// Returns whether a registered follower has to fetch again before its position counts.
     pub fn observe(
         &mut self,
         state: &Arc<PartitionImage>,
@@ -230,7 +318,8 @@ impl Leader {
         self.rules = rules;
         if state.leader_epoch == self.epoch && state.partition_epoch >= self.committed.partition_epoch {
             self.committed = Arc::clone(state);
-            // The record has changed, so a change that compares the old partition epoch can no longer succeed.
+            // The partition record has changed, so a change that compares the old partition epoch can no
+            // longer succeed.
             if self.pending.as_ref().is_some_and(|pending| state.partition_epoch > pending.read) {
                 self.pending = None;
             }
@@ -238,7 +327,8 @@ impl Leader {
         self.update_followers(image, now)
     }
 
-    /// As [`Leader::observe`], for the followers alone.
+    /// Brings `followers`, `isr_size` and `eligible` up to date with the committed partition record and
+    /// `image`. Returns whether a registered follower has to fetch again before its position counts.
     fn update_followers(&mut self, image: &ClusterImage, now: Duration) -> bool {
         let mut awaits_fetch = false;
         let isr = &self.committed.isr;
@@ -263,8 +353,8 @@ impl Leader {
                 follower.caught_up_at = Some(now);
                 follower.joined_at = follower.log_end.and(Some(self.log_end));
             } else if follower.in_isr && !in_isr {
-                // A former member must fetch again before it can join (rule L5): else a follower that hangs would leave and join
-                // repeatedly.
+                // A former member must fetch again before it can rejoin (rule L5). Otherwise a follower that
+                // hangs would leave and join the ISR repeatedly.
                 follower.log_end = None;
                 follower.last_fetch = None;
                 follower.caught_up_at = None;
@@ -275,7 +365,8 @@ impl Leader {
             let live = image.brokers.get(id);
             let registered = live.map(|live| live.epoch);
             if follower.registered != registered {
-                // The broker has registered again: the position of the old registration is not valid any more (rule L3).
+                // The registration has ended or was replaced, so the position that the broker reported with
+                // the old broker epoch no longer counts (rule L3).
                 if !mutated(Mutation::E3Aba) {
                     follower.log_end = None;
                     follower.last_fetch = None;
@@ -294,13 +385,16 @@ impl Leader {
         awaits_fetch
     }
 
-    /// The leader's log now ends at `log_end`.
+    /// Notes that the leader's log now ends at `log_end`.
     pub fn appended(&mut self, log_end: Offset) {
         self.log_end = self.log_end.max(log_end);
     }
 
-    /// A follower fetches from `log_end` in this leader epoch, so it has all records below it (rule L3). `Ok(false)`: the fetch is
-    /// not counted, because the image does not show that broker epoch yet.
+    /// Notes that the follower `from` fetches from `log_end` in this leader epoch, which proves that it has
+    /// all records below that offset (rule L3).
+    ///
+    /// Returns `Ok(false)` and does not count the fetch if the image does not show the follower's broker
+    /// epoch yet.
     pub fn fetched(
         &mut self,
         from: ReplicaEntry,
@@ -308,7 +402,8 @@ impl Leader {
         now: Duration,
     ) -> Result<bool, FollowerFetchError> {
         let leader_end = self.log_end;
-        // The fetch of a follower that has all records waits for up to half of this time.
+        // The fetch of a follower that has all records waits for up to half of this time, so such a follower
+        // never looks far behind.
         let far_behind = self.rules.lag_max / 3;
         let follower = self.follower_mut(from.id).ok_or(FollowerFetchError::NotAReplica)?;
         if !mutated(Mutation::L3NoReplicaEpoch) {
@@ -348,12 +443,13 @@ impl Leader {
         self.followers.iter_mut().find(|follower| follower.id == id)
     }
 
-    /// Whether a follower is in the committed ISR.
+    /// Returns whether the follower `id` is in the committed ISR.
     pub fn has_in_isr(&self, id: BrokerId) -> bool {
         self.follower(id).is_some_and(|follower| follower.in_isr)
     }
 
-    /// Stores the log start of a follower that has just fetched. Returns whether it has changed.
+    /// Stores the log start offset of a follower that has just fetched. Returns whether the offset has
+    /// changed.
     pub fn begins_at(&mut self, id: BrokerId, log_start: Offset) -> bool {
         let follower = self.follower_mut(id);
         follower.is_some_and(|follower| std::mem::replace(&mut follower.log_start, log_start) != log_start)
@@ -364,8 +460,9 @@ impl Leader {
         self.deleted_before = self.deleted_before.max(before);
     }
 
-    /// The lowest log start of the registered replicas that could be elected. These are the members of the maximal ISR and of the ELR, or
-    /// all replicas if the topic allows `unclean` elections. `own` is the leader's log start.
+    /// Returns the lowest log start offset of the registered replicas that could be elected. These are the
+    /// members of the maximal ISR and of the ELR, or all replicas if the topic allows `unclean` elections.
+    /// `own` is the leader's log start offset.
     pub fn low_watermark(&self, own: Offset, unclean: bool) -> Offset {
         let could_lead = |id: BrokerId| {
             unclean || self.eligible.contains(&id) || self.maximal_isr().any(|member| member == id)
@@ -375,8 +472,9 @@ impl Leader {
         awaited.map(|follower| follower.log_start).fold(own, Offset::min)
     }
 
-    /// The followers in the ISR that have the records from `offset` on and are not shutting down
-    /// (`ReplicaManager.findPreferredReadReplica`).
+    /// Returns the followers from which a consumer could read at `offset`: they are in the ISR, are not
+    /// shutting down, and have `offset` within their logs. Kafka selects them in
+    /// `ReplicaManager.findPreferredReadReplica`.
     pub fn holders_of(&self, offset: Offset) -> impl Iterator<Item = ReplicaView> {
         let followers = self.followers.iter().filter(|follower| follower.in_isr && follower.may_join);
         followers.filter_map(move |follower| {
@@ -385,8 +483,8 @@ impl Leader {
         })
     }
 
-    /// The maximal ISR (rule L4): the committed members and those that a pending change adds. A member whose removal is pending
-    /// belongs to it.
+    /// Returns the maximal ISR (rule L4): the committed members, and the followers that a pending change
+    /// adds. A member whose removal is pending still belongs to it. A broker may be returned twice.
     fn maximal_isr(&self) -> impl Iterator<Item = BrokerId> {
         let proposed = self.pending.iter().flat_map(|pending| &pending.isr);
         let early = mutated(Mutation::L4ShrinkEarly) && self.pending.is_some();
@@ -394,7 +492,8 @@ impl Leader {
         committed.chain(proposed).map(|entry| entry.id)
     }
 
-    /// Advances the high watermark to what the maximal ISR has replicated (rule L3), and returns it. It never goes back within an epoch.
+    /// Advances the high watermark to the offset that the whole maximal ISR has reached (rule L3), and
+    /// returns it. The high watermark never decreases within an epoch.
     pub fn advance(&mut self, now: Duration) -> Offset {
         self.high_watermark = self.next_high_watermark(now);
         if self.uncommitted.is_none_or(|(end, _)| end <= self.high_watermark) {
@@ -403,7 +502,8 @@ impl Leader {
         self.high_watermark
     }
 
-    /// The members of the ISR that lack records which were appended at least `time` ago. Writes with acks=all wait for them.
+    /// Returns the members of the ISR that lack records which were appended at least `time` ago. Writes with
+    /// `acks=all` are waiting for these followers.
     pub fn waits_for(&self, time: Duration, now: Duration) -> Vec<BrokerId> {
         let old = self.uncommitted.filter(|(_, since)| now.saturating_sub(*since) >= time);
         let lacks = |follower: &&Follower| {
@@ -429,8 +529,8 @@ impl Leader {
             }
         }
 
-        // A follower that is about to join holds the high watermark back too, else it might never reach it (KAFKA-15021;
-        // `shouldWaitForReplicaToJoinIsr`).
+        // A follower that is about to join the ISR also holds the high watermark back. Otherwise it might
+        // never reach the high watermark (KAFKA-15021, and `shouldWaitForReplicaToJoinIsr` in Kafka).
         for follower in self.followers.iter().filter(|follower| !follower.in_isr) {
             if let Some(log_end) = follower.log_end
                 && (follower.may_join || mutated(Mutation::L3IneligibleHolds))
@@ -444,24 +544,27 @@ impl Leader {
         self.high_watermark.max(lowest)
     }
 
-    /// Whether a replica outside of the maximal ISR is in the ELR. It may be elected, so records that it lacks must not be committed
-    /// (rule U3). This happens when `min.insync.replicas` is lowered and the ISR becomes large enough; [`Leader::propose`] clears the
-    /// ELR first (rule U2).
+    /// Returns whether the ELR has a replica that is outside the maximal ISR. Such a replica may be elected,
+    /// so records that it lacks must not be committed (rule U3).
+    ///
+    /// This matters when `min.insync.replicas` is lowered so far that the ISR is large enough. The high
+    /// watermark then waits until [`Leader::propose`] has cleared the ELR (rule U2).
     fn has_eligible_outside_isr(&self) -> bool {
         let outside = |id: &BrokerId| self.maximal_isr().all(|member| member != *id);
         !mutated(Mutation::U2NoClear) && self.eligible.iter().any(outside)
     }
 }
 
-/// What the simulation reads to check the rules.
+/// The simulation reads this state to check the rules.
 #[cfg(any(test, feature = "testing"))]
 impl Leader {
-    /// The maximal ISR, which rule U3 is about.
+    /// Returns the maximal ISR, with which the simulation checks rule U3.
     pub fn maximal(&self) -> std::collections::BTreeSet<BrokerId> {
         self.maximal_isr().collect()
     }
 
-    /// The log end offset of a follower as far as the leader knows it, which rule L3 is about.
+    /// Returns the log end offset of a follower as far as the leader knows it. The simulation checks rule L3
+    /// with it.
     pub fn position_of(&self, id: BrokerId) -> Option<Offset> {
         self.follower(id)?.log_end
     }

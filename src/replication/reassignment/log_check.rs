@@ -1,11 +1,16 @@
-//! Before a reassignment leaves fewer copies, one of the remaining replicas reads its whole log (rule U4). Pure.
+//! Makes one of the remaining replicas read its whole log before a reassignment leaves fewer copies
+//! (rule U4). This module only decides what to ask, and does no I/O.
 //!
-//! A replica can be damaged without knowing it, and the replicas that leave may have the only readable copies of those records. For example,
-//! `[1, 2, 3]` becomes `[1]`. Broker 1 reads its log, and finds a hole at offset 5. It reads the rest, and brokers 2 and 3 then read theirs. If
-//! both lack offset 5 too, nothing is lost by their removal, and the check passes. Otherwise the reassignment waits until broker 1 has fetched
-//! the record again (rule S9). That repair changes the partition's record, so a new check begins.
+//! A replica can have a *hole*, a range of missing or damaged records, without knowing it. The replicas that
+//! leave may then have the only readable copies of those records.
 //!
-//! At the end, each remaining replica must have responded. A broker that has just gone silent is still in the ISR until its lease ends.
+//! For example, the replicas `[1, 2, 3]` are reduced to `[1]`. Broker 1 reads its log, and finds a hole at
+//! offset 5. It reads the rest, and then brokers 2 and 3 read their logs. If both lack offset 5 too, their
+//! removal loses nothing, and the check passes. Otherwise the reassignment waits until broker 1 has fetched
+//! offset 5 again (rule S9). That repair changes the partition's state in etcd, so a new check begins.
+//!
+//! The check passes only when each remaining replica has responded, because a broker that has just gone
+//! silent stays in the ISR until its lease ends.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -18,20 +23,23 @@ use ketcd_metadata::txn::partitions::{PartitionChange, Precondition};
 
 use super::{Copies, complete_with, is_covered};
 
-/// What the controller asks a replica, until the response changes the state of the check.
+/// A question about its log that the controller sends to a replica. The controller repeats it until a
+/// response changes the state of the check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Question {
     pub broker: BrokerId,
-    /// The offsets that the replica is to read. It reads nothing if it knows a hole in them.
+    /// The offsets that the replica should read. It reads nothing if it already knows of a hole among them.
     pub offsets: Range<i64>,
-    /// The question is no part of the reading. It only finds out whether a known hole still exists, or whether the replica responds.
+    /// Whether the question only finds out if a known hole still exists, or if the replica responds. Such a
+    /// question does not count towards reading the whole log.
     pub is_quick: bool,
 }
 
-/// The progress of the check for one partition.
+/// The progress of the check that a remaining replica of one partition can read all records.
 #[derive(Debug)]
 pub struct LogCheck {
-    /// The check counts only for this revision of the record: in a later one, a replica may have cut its log.
+    /// The revision of the partition record for which the check counts. In a later revision, a replica may
+    /// have cut its log.
     partition_epoch: PartitionEpoch,
     remaining: Vec<BrokerId>,
     leaving: Vec<BrokerId>,
@@ -41,26 +49,27 @@ pub struct LogCheck {
 /// How far one replica has read its log.
 #[derive(Debug)]
 struct Scan {
-    /// Each offset below this one was read, or is in a hole of `report`.
+    /// Each offset below this one was read, or lies in a hole that `report` lists.
     read_end: i64,
     report: ReplicaHoles,
 }
 
 impl Scan {
-    /// The next offsets between two holes; `None` when all are read.
+    /// Returns the next unread offsets up to the following hole, or `None` when the whole log was read.
     fn unread(&self) -> Option<Range<i64>> {
         let mut start = self.read_end;
         for hole in &self.report.holes {
             if hole.start > start {
                 return Some(start..hole.start);
             }
-            // A hole without offsets would stop a check that begins at it.
+            // A hole with an empty range would stop a read that begins at it, so at least one offset is
+            // skipped.
             start = start.max(hole.end).max(hole.start.saturating_add(1));
         }
         (start < i64::MAX).then_some(start..i64::MAX)
     }
 
-    /// Whether the replica can serve none of these offsets.
+    /// Returns whether the replica can serve none of these offsets.
     fn lacks(&self, offsets: &Range<i64>) -> bool {
         let mut unserved = self.report.holes.clone();
         unserved.extend([i64::MIN..self.report.with_files.start, self.report.with_files.end..i64::MAX]);
@@ -75,12 +84,13 @@ impl LogCheck {
         Self { partition_epoch: state.partition_epoch, remaining, leaving, scans: BTreeMap::new() }
     }
 
-    /// Whether this is the check for this revision of the record.
+    /// Returns whether this check belongs to the revision of the partition record in `state`.
     pub fn is_for(&self, state: &PartitionImage) -> bool {
         self.partition_epoch == state.partition_epoch
     }
 
-    /// The questions to ask now. The replicas read their logs one after another, and only until the check has passed.
+    /// Returns the questions to ask now. The replicas read their logs one after another, and only until the
+    /// check has passed.
     pub fn questions(&self) -> Vec<Question> {
         if self.keeps_all_records() {
             return self.unheard().map(|broker| Question { broker, offsets: 0..1, is_quick: true }).collect();
@@ -94,17 +104,19 @@ impl LogCheck {
                 break;
             }
 
-            // A hole can end without a repair, for example by retention.
+            // A hole can disappear without a repair, for example through retention, so the controller keeps
+            // asking about it.
             let hole = scan.and_then(|scan| scan.report.holes.first());
             questions.extend(hole.map(|hole| Question { broker, offsets: hole.clone(), is_quick: true }));
         }
         questions
     }
 
-    /// Notes the response to one of the [`LogCheck::questions`].
+    /// Notes a replica's response to one of the [`LogCheck::questions`].
     pub fn note(&mut self, question: &Question, report: ReplicaHoles) {
         let earlier = self.scans.get(&question.broker);
-        // The offsets of a hole that has ended were skipped, so the replica begins again.
+        // If a hole has disappeared, the replica reads its log again from the start, because it had skipped
+        // the offsets of that hole.
         let has_hole_ended =
             earlier.is_some_and(|scan| scan.report.holes.iter().any(|hole| !is_covered(hole, &report.holes)));
 
@@ -118,7 +130,8 @@ impl LogCheck {
         self.scans.insert(question.broker, Scan { read_end, report });
     }
 
-    /// As controller: the change that completes the reassignment, if the check has passed for the record in this image.
+    /// Returns the change by which the controller completes the reassignment, if the check has passed for the
+    /// partition record in `at`.
     pub fn complete(
         &self,
         at: PartitionRef<'_>,
@@ -136,12 +149,13 @@ impl LogCheck {
         self.keeps_all_records() && self.unheard().next().is_none()
     }
 
-    /// The remaining replicas that have not responded to any question.
+    /// Returns the remaining replicas that have not responded to any question.
     fn unheard(&self) -> impl Iterator<Item = BrokerId> {
         self.remaining.iter().copied().filter(|id| !self.scans.contains_key(id))
     }
 
-    /// Whether a remaining replica has read its whole log, and no leaving replica has records that it lacks.
+    /// Returns whether a remaining replica has read its whole log, and no leaving replica has records that
+    /// this replica lacks.
     fn keeps_all_records(&self) -> bool {
         let finished = |id: &BrokerId| self.scans.get(id).filter(|scan| scan.unread().is_none());
         let is_shared = |hole: &Range<i64>| {
@@ -157,14 +171,15 @@ mod tests {
 
     use super::*;
 
-    /// The check of a partition whose replicas 1, 2 and 3 become `remaining`.
+    /// Returns a check for a partition whose replicas 1, 2 and 3 are reduced to `remaining`.
     fn check(remaining: &[i32]) -> LogCheck {
         let replicas: Vec<_> = (1..=3).map(BrokerId).collect();
         let removing = replicas.iter().copied().filter(|id| !remaining.contains(&id.get())).collect();
         LogCheck::new(&PartitionImage { replicas, removing, ..PartitionImage::default() })
     }
 
-    /// Runs the check against logs with these `holes`, of which each is unknown until it is read. Returns the brokers that have read their logs.
+    /// Runs the check against three logs with these `holes`. A replica learns of a hole only when it reads
+    /// it. Returns the brokers that have read their logs.
     fn run(check: &mut LogCheck, holes: [&[(i64, i64)]; 3]) -> Vec<i32> {
         let mut found = BTreeSet::new();
         let mut asked = BTreeSet::new();

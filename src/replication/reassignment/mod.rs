@@ -1,11 +1,27 @@
-//! Reassignment of replicas: begin, complete, cancel (rule U4); and clean-up of the ELR by the controller. Pure.
+//! Begins, completes and cancels the reassignment of a partition's replicas (rule U4). It also computes two
+//! other changes for the controller: the clean-up of the ELR, and the election of the preferred leader. This
+//! module does no I/O. It returns changes of the *partition record*, which is the partition's state in etcd.
 //!
-//! As Kafka's `PartitionReassignmentReplicas` and `PartitionReassignmentRevert`: the replicas are first the union of the target and
-//! the old assignment; the new replicas catch up and the leader adds them to the ISR; then one change removes all replicas outside of
-//! the target. No step here adds to the ISR. Kafka removes in-sync replicas even if fewer than `min.insync.replicas` remain. Here
-//! that change is refused, because acknowledged records could be left with too few copies (rules U2, U4).
+//! A reassignment has the same steps as in Kafka's `PartitionReassignmentReplicas` and
+//! `PartitionReassignmentRevert`, with two differences:
 //!
-//! A reassignment that leaves fewer copies needs more: all remaining replicas must be in sync, and one of them must pass a [`LogCheck`].
+//! - Kafka removes in-sync replicas even if fewer than `min.insync.replicas` remain. ketcd refuses that
+//!   change, because acknowledged records could be left with too few copies (rules U2, U4).
+//! - If a reassignment leaves fewer copies than before, all remaining replicas must be in sync, and one of
+//!   them must pass a [`LogCheck`].
+//!
+//! # Example
+//!
+//! A partition moves from the brokers `[1, 2, 3]` to `[2, 3, 4]`. Broker 1 leads in epoch 7.
+//!
+//! 1. [`begin`] sets the replicas to `[2, 3, 4, 1]`, the union of the target and the old assignment. It marks
+//!    broker 4 as being added, and broker 1 as being removed.
+//! 2. Broker 4 copies the log, and the leader adds it to the ISR. No function of this module adds a follower
+//!    to the ISR.
+//! 3. The controller calls [`complete`]. A single change sets the replicas to `[2, 3, 4]`, removes broker 1
+//!    from the ISR, and makes broker 2 the leader in epoch 8.
+//!
+//! Before step 3, [`cancel`] would remove broker 4 and keep broker 1 instead.
 
 mod log_check;
 #[cfg(test)]
@@ -32,46 +48,48 @@ pub enum ReassignmentError {
     /// There is nothing to cancel.
     #[error("No partition reassignment is in progress.")]
     NotInProgress,
-    /// Replicas that are being added, or that remain of fewer copies, are not in the ISR yet.
+    /// Some required replicas are not in sync yet. These are the replicas that are being added and, if the
+    /// reassignment leaves fewer copies, all replicas that remain.
     #[error("replicas {missing:?} are not in sync yet")]
     CatchingUp {
-        /// Those replicas.
+        /// The broker ids of the replicas that are not in sync.
         missing: Vec<i32>,
     },
     /// Too few in-sync replicas would remain (rule U4).
     #[error(
-        "too few in-sync replicas would stay ({stay}), min.insync.replicas is {required}: wait until more are in sync"
+        "too few in-sync replicas would stay ({stay}), min.insync.replicas is {required}: wait until more \
+         are in sync"
     )]
     TooFewInSync {
-        /// The number that would remain.
+        /// The number of in-sync replicas that would remain.
         stay: usize,
         required: usize,
     },
     /// The leader would be removed, and no remaining replica can take over now.
     #[error("no remaining replica is in sync, online and recovered to become the leader")]
     NoLeader,
-    /// Fewer copies remain, and only a [`LogCheck`] is missing.
+    /// The reassignment leaves fewer copies, and waits only for a [`LogCheck`].
     #[error("no remaining replica has shown yet that it can read all records")]
     NotChecked,
 }
 
-/// Whether the partition is being reassigned.
+/// Returns whether the partition is being reassigned.
 pub fn in_progress(state: &PartitionImage) -> bool {
     !state.adding.is_empty() || !state.removing.is_empty()
 }
 
-/// What the completion of a reassignment means for the copies of the records.
+/// Whether the completion of a reassignment leaves fewer copies of the records, and whether that was checked.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Copies {
-    /// At least as many in-sync replicas remain as there were without the added ones.
+    /// At least as many in-sync replicas remain as the partition had before replicas were added.
     AsMany,
-    /// Fewer remain, and none of them has passed a [`LogCheck`].
+    /// Fewer copies remain, and no remaining replica has passed a [`LogCheck`].
     FewerUnchecked,
-    /// Fewer remain, and one of them has passed it.
+    /// Fewer copies remain, and a remaining replica has passed a [`LogCheck`].
     FewerChecked,
 }
 
-/// The new state of a partition while it is built, and the compares that it needs.
+/// A new partition record while it is being built, with the conditions that its transaction must compare.
 struct Draft<'i> {
     at: PartitionRef<'i>,
     before: &'i PartitionImage,
@@ -88,8 +106,12 @@ impl<'i> Draft<'i> {
         Ok(Self { at, before, state, min_insync_replicas, preconditions })
     }
 
-    /// A single replica leads with any registration ([`election::is_leaderless`]). Of several replicas only the recorded registration leads:
-    /// without the current one, the partition would have no leader, and an election could choose a new, empty replica.
+    /// Writes the current registration of a partition's only replica into the draft, before other replicas
+    /// are added.
+    ///
+    /// An only replica leads with any registration ([`election::is_leaderless`]). With several replicas, only
+    /// the registration in the partition record leads. If that registration had ended, the partition would
+    /// have no leader, and an election could choose a new, empty replica.
     fn register_single_replica(&mut self, leader: ReplicaEntry) {
         let live = self.at.image.brokers.get(&leader.id).filter(|live| live.epoch != leader.epoch);
         let Some((entry, unchanged)) = live.map(|live| members::registered(live)) else { return };
@@ -99,7 +121,8 @@ impl<'i> Draft<'i> {
         self.state.leader_epoch = self.before.leader_epoch.next();
     }
 
-    /// Removes `leaving` from replicas, ISR and ELR. The leader epoch grows (rule E1); a removed leader is replaced.
+    /// Removes the brokers in `leaving` from the replicas, the ISR and the ELR. This raises the leader epoch
+    /// (rule E1), and chooses a new leader if the leader is among them.
     fn remove(&mut self, leaving: &BTreeSet<BrokerId>) -> Result<(), ReassignmentError> {
         let stays = |id: &BrokerId| !leaving.contains(id);
         if self.state.replicas.iter().all(stays) {
@@ -134,7 +157,8 @@ impl<'i> Draft<'i> {
         }
 
         self.preconditions.extend(members::intact(isr.iter().chain(&elr)));
-        // Grows by one in total, also if `remove` is called several times.
+        // The epoch is computed from the old record, so it grows by only one even if `remove` is called
+        // several times.
         self.state.leader_epoch = self.before.leader_epoch.next();
         self.state.last_known_leader = self.state.last_known_leader.filter(stays);
         self.state.replicas = replicas;
@@ -143,7 +167,7 @@ impl<'i> Draft<'i> {
         Ok(())
     }
 
-    /// Completes the reassignment if the new replicas and enough of the remaining ones are in sync.
+    /// Completes the reassignment if the new replicas, and enough of the remaining replicas, are in sync.
     fn complete(&mut self, copies: Copies) -> Result<(), ReassignmentError> {
         let in_sync = |id: &BrokerId| {
             let mut entries = self.state.isr.iter().filter(|entry| entry.id == *id);
@@ -182,7 +206,7 @@ impl<'i> Draft<'i> {
         Ok(())
     }
 
-    /// The change, if the state differs.
+    /// Returns the change that writes the draft, or `None` if the draft equals the current partition record.
     fn into_change(self, sender: Option<Precondition>, why: String) -> Option<PartitionChange> {
         if *self.before == self.state {
             return None;
@@ -195,9 +219,12 @@ impl<'i> Draft<'i> {
     }
 }
 
-/// Begins a reassignment to `target` (in order of preference, without duplicates, not empty), and completes it immediately if no replica
-/// has to catch up or to check its log. A reassignment in progress is redirected: replicas that it added and that are not in `target` are removed first.
-/// `Ok(None)`: the partition has this assignment already.
+/// Begins a reassignment to `target`, which lists the replicas in order of preference, and must neither be
+/// empty nor have duplicates. The same change completes the reassignment if no replica has to catch up or to
+/// check its log.
+///
+/// A reassignment that is already in progress is redirected: the replicas that it added and that are not in
+/// `target` are removed first. Returns `Ok(None)` if the partition already has this assignment.
 pub fn begin(
     at: PartitionRef<'_>,
     target: &[BrokerId],
@@ -221,16 +248,18 @@ pub fn begin(
         draft.state.removing.contains(&entry.id) && at.image.replica_data(**entry) != ReplicaData::MaybeLost
     };
     let leaves_fewer = draft.state.isr.iter().filter(is_removed_copy).count() > draft.state.adding.len();
-    // If it cannot complete yet, the controller completes it later.
+    // An error only means that the reassignment cannot complete yet. The controller completes it later.
     draft.complete(if leaves_fewer { Copies::FewerUnchecked } else { Copies::AsMany }).ok();
 
     let target: Vec<i32> = target.iter().map(|id| id.get()).collect();
     Ok(draft.into_change(None, format!("reassignment to {target:?} requested")))
 }
 
-/// Cancels a reassignment: added replicas are removed, and replicas that were to be removed stay.
+/// Cancels a reassignment. The replicas that it added are removed, and the replicas that it was going to
+/// remove stay.
 ///
-/// Errors: [`ReassignmentError`]; also while too few of the old replicas are in sync (rule U4).
+/// Fails if no reassignment is in progress, if too few of the old replicas are in sync (rule U4), or if no
+/// old replica can take over from an added leader.
 pub fn cancel(
     at: PartitionRef<'_>,
     min_insync_replicas: usize,
@@ -246,15 +275,18 @@ pub fn cancel(
     Ok(draft.into_change(None, "reassignment cancelled".to_owned()))
 }
 
-/// As controller: completes a reassignment whose new replicas have caught up. After [`ReassignmentError::NotChecked`], the controller runs
-/// a [`LogCheck`], which completes it.
+/// Computes the change by which the controller completes a reassignment whose new replicas have caught up.
+///
+/// After [`ReassignmentError::NotChecked`], the controller runs a [`LogCheck`], and completes the
+/// reassignment with [`LogCheck::complete`].
 pub fn complete(
     at: PartitionRef<'_>,
     min_insync_replicas: usize,
     sender: Precondition,
 ) -> Result<Option<PartitionChange>, ReassignmentError> {
     let (_, state) = at.found().ok_or(ReassignmentError::NoPartition)?;
-    // Unlike `begin`, this also counts the replicas that are out of sync. Otherwise a good copy would be removed while its broker restarts.
+    // Unlike `begin`, this also counts the leaving replicas that are out of sync. Otherwise a good copy would
+    // be removed without a check while its broker restarts.
     let copies =
         if state.removing.len() > state.adding.len() { Copies::FewerUnchecked } else { Copies::AsMany };
     complete_with(at, min_insync_replicas, sender, copies)
@@ -274,8 +306,9 @@ fn complete_with(
     Ok(draft.into_change(Some(sender), "controller: reassignment complete".to_owned()))
 }
 
-/// As controller: removes entries that may have lost data from the ELR, and empties it if the ISR is large enough, e.g. because
-/// `min.insync.replicas` was lowered (rule U2). `None`: there is nothing to change.
+/// Computes the change by which the controller cleans up the ELR (rule U2). It removes the entries that may
+/// have lost data. It empties the ELR if the ISR is large enough, for example because `min.insync.replicas`
+/// was lowered. Returns `None` if there is nothing to change.
 pub fn tidy_elr(
     at: PartitionRef<'_>,
     min_insync_replicas: usize,
@@ -311,11 +344,13 @@ pub fn tidy_elr(
     })
 }
 
-/// The offsets that the replicas of a partition are known not to serve, by broker and in order.
+/// For each replica of a partition, the ranges of offsets that it is known to be unable to serve, in
+/// ascending order.
 pub type KnownHoles = BTreeMap<BrokerId, Vec<Range<i64>>>;
 
-/// Whether the preferred replica has damaged records that the leader can serve. It must not be elected then: consumers would stop at them
-/// until it has handed over again (rule U4).
+/// Returns whether the preferred replica has damaged records that the leader can serve. Such a replica must
+/// not be elected, because consumers would be stuck at those records until it has handed over again
+/// (rule U4).
 pub fn is_preferred_damaged(state: &PartitionImage, holes: &KnownHoles) -> bool {
     let holes_of = |id: Option<BrokerId>| id.and_then(|id| holes.get(&id)).map_or(&[][..], Vec::as_slice);
     let of_leader = holes_of(state.leader.map(|leader| leader.id));
@@ -323,7 +358,7 @@ pub fn is_preferred_damaged(state: &PartitionImage, holes: &KnownHoles) -> bool 
     of_preferred.iter().any(|hole| !is_covered(hole, of_leader)) && !mutated(Mutation::U4PrefersDamaged)
 }
 
-/// Whether all `offsets` lie within `ranges`, which are sorted by their start.
+/// Returns whether all `offsets` lie within `ranges`, which must be sorted by their start.
 fn is_covered(offsets: &Range<i64>, ranges: &[Range<i64>]) -> bool {
     let mut uncovered = offsets.start;
     for range in ranges {
@@ -337,8 +372,9 @@ fn is_covered(offsets: &Range<i64>, ranges: &[Range<i64>]) -> bool {
     false
 }
 
-/// As controller or leader: transfers the leadership to the preferred replica (rule U4). `None`: it leads already, or cannot lead
-/// now.
+/// Computes the change by which the controller or the leader transfers the leadership to the preferred
+/// replica (rule U4). Returns `None` if that replica already leads or cannot take over now, or if the
+/// partition has no registered leader.
 pub fn prefer(
     at: PartitionRef<'_>,
     min_insync_replicas: usize,

@@ -1,3 +1,5 @@
+//! Tests how reassignments begin, complete and are cancelled, and the other changes of this module.
+
 use std::sync::Arc;
 
 use ketcd_base::types::mutation::{Mutation, guarded, set_mutation};
@@ -19,7 +21,7 @@ fn ids(ids: &[i32]) -> Vec<BrokerId> {
     ids.iter().copied().map(BrokerId).collect()
 }
 
-/// Broker epochs are `100 + id`.
+/// Returns the entry of a broker, whose broker epoch is `100 + id`.
 fn entry(id: i32) -> ReplicaEntry {
     ReplicaEntry { id: BrokerId(id), epoch: BrokerEpoch(100 + i64::from(id)) }
 }
@@ -28,7 +30,7 @@ fn entries(ids: &[i32]) -> Vec<ReplicaEntry> {
     ids.iter().copied().map(entry).collect()
 }
 
-/// A partition led by the first of its ISR, in leader epoch 4.
+/// Returns a partition that the first member of its ISR leads in epoch 4.
 fn partition(replicas: &[i32], isr: &[i32]) -> PartitionImage {
     PartitionImage {
         replicas: ids(replicas),
@@ -40,7 +42,7 @@ fn partition(replicas: &[i32], isr: &[i32]) -> PartitionImage {
     }
 }
 
-/// A cluster with that partition, where the brokers `alive` are registered.
+/// Returns a cluster that has the partition `state`, and in which the brokers in `alive` are registered.
 fn image(state: PartitionImage, alive: &[i32]) -> ClusterImage {
     let mut image = ClusterImage { revision: 300, ..ClusterImage::default() };
     for id in alive {
@@ -64,7 +66,7 @@ fn lose_data(image: &mut ClusterImage, id: i32) {
     image.intact.insert(BrokerId(id), BrokerEpoch(250));
 }
 
-/// The image after the change was written.
+/// Returns the image after `change` was written.
 fn written(image: &ClusterImage, change: &PartitionChange) -> ClusterImage {
     let partition_epoch = PartitionEpoch(change.read.get() + 1);
     let state = PartitionImage { partition_epoch, ..change.value.value.clone() };
@@ -74,7 +76,7 @@ fn written(image: &ClusterImage, change: &PartitionChange) -> ClusterImage {
     image
 }
 
-/// The image after the leader has taken `id` into the ISR.
+/// Returns the image after the leader has added `id` to the ISR.
 fn joined(image: &ClusterImage, id: i32) -> ClusterImage {
     let mut image = image.clone();
     let topic = image.topics.get_mut(&topic_id()).unwrap();
@@ -128,7 +130,7 @@ fn reassignment_adds_replicas_waits_for_isr_then_removes_old_ones() {
     assert_eq!((done.leader, done.leader_epoch), (Some(entry(4)), LeaderEpoch(5)), "rule E1");
 }
 
-/// A check in which all replicas have responded without finding damage.
+/// Returns a check in which all replicas have responded without finding damage.
 fn passed_check(image: &ClusterImage) -> LogCheck {
     let mut check = LogCheck::new(state(image));
     while let Some(question) = check.questions().pop() {
@@ -222,8 +224,8 @@ fn cancelled_reassignment_restores_old_replicas() {
 
 #[test]
 fn replica_is_removed_only_if_enough_in_sync_replicas_remain() {
-    // 2 and 3 are not registered; 4 was added and is in the ISR. Without 4, records would have one copy, and min.insync.replicas is
-    // 2.
+    // Brokers 2 and 3 are not registered. Broker 4 was added and is in the ISR. Without broker 4, the records
+    // would have only one copy, but min.insync.replicas is 2.
     let mut moving = partition(&[4, 1, 2, 3], &[1, 4]);
     moving.adding = ids(&[4]);
     let start = image(moving.clone(), &[1, 4]);
@@ -231,7 +233,7 @@ fn replica_is_removed_only_if_enough_in_sync_replicas_remain() {
     assert_eq!(cancel(start.at(topic_id(), 0), 2), Err(refused.clone()));
     assert_eq!(begin(start.at(topic_id(), 0), &ids(&[1, 2, 3]), 2), Err(refused.clone()));
     assert!(cancel(start.at(topic_id(), 0), 1).is_ok());
-    // The same for the completion.
+    // A completion that would leave too few in-sync replicas is refused too.
     let mut moving = partition(&[4, 2, 1], &[1, 4]);
     moving.adding = ids(&[4]);
     moving.removing = ids(&[1]);
@@ -239,7 +241,7 @@ fn replica_is_removed_only_if_enough_in_sync_replicas_remain() {
     assert_eq!(complete(start.at(topic_id(), 0), 2, CONTROLS), Err(refused));
 }
 
-/// If 2 returns without its records, only 1 can be elected (rule U1).
+/// If broker 2 returns without its records, only broker 1 can be elected (rule U1).
 #[test]
 fn last_known_leader_is_not_removed_while_partition_has_no_leader() {
     let mut moving = partition(&[3, 2, 1], &[2, 3]);
@@ -318,7 +320,8 @@ fn tidy_elr_removes_members_that_lost_data_and_clears_elr_if_isr_is_large_enough
     assert_eq!(without.value.value.leader_epoch, LeaderEpoch(4));
 }
 
-/// Otherwise an election would follow, which the new, empty replica could win if it may be unclean.
+/// If the restarted replica lost the leadership, an election would follow. The new, empty replica could win
+/// it if unclean elections are allowed.
 #[test]
 fn single_replica_that_has_restarted_leads_while_replicas_are_added() {
     let mut start = image(partition(&[1], &[1]), &[1, 2]);
@@ -331,7 +334,7 @@ fn single_replica_that_has_restarted_leads_while_replicas_are_added() {
     assert_eq!(begin(start.at(topic_id(), 0), &ids(&[1]), 1), Ok(None));
 }
 
-/// Broker 2 has all records, and 1 may have lost some.
+/// Broker 2 has all records, and broker 1 may have lost some.
 #[test]
 fn repeated_reassignment_does_not_make_a_restarted_broker_the_leader() {
     let mut growing = partition(&[1, 2], &[1, 2]);
@@ -382,7 +385,8 @@ struct World {
 
 prop_compose! {
     fn world()(
-        replicas in some_ids(1), isr in 1_usize..4, elr in 0_usize..3, alive in some_ids(2), lost_data in some_ids(0),
+        replicas in some_ids(1), isr in 1_usize..4, elr in 0_usize..3, alive in some_ids(2),
+        lost_data in some_ids(0),
         first in some_ids(1), second in some_ids(1), min in 1_usize..4,
     ) -> World {
         World { replicas, isr, elr, alive, lost_data, first, second, min }
@@ -413,7 +417,8 @@ fn check(before: &ClusterImage, change: &PartitionChange, min: usize) {
     assert!(new.leader.is_none_or(|leader| new.replicas.contains(&leader.id)));
     let copy_left = old.isr.iter().chain(&old.elr).any(|entry| !new.replicas.contains(&entry.id));
     if copy_left {
-        // Only replicas that existed before count: a replica that is added now has no acknowledged records yet.
+        // Only replicas that existed before count: a replica that is added now has no acknowledged records
+        // yet.
         let stayed = new.replicas.iter().filter(|id| old.replicas.contains(id)).count();
         assert!(new.isr.len() >= members::effective_min_isr(min, stayed), "U4: enough stay");
     }

@@ -1,10 +1,10 @@
-//! Followers that join and leave the ISR, and the records that result.
+//! Tests how followers join and leave the ISR, and what the leader then writes to etcd.
 
 use super::{NOW, elr_of, fetch, isr_of, two_of_three};
 use crate::leader::*;
 use crate::testing::{LAG_MAX, World, at, guarded, id, ids, secs};
 
-/// The case N8 of the simulation's scenarios.
+/// Covers scenario N8 of the simulation.
 #[test]
 fn follower_joins_isr_only_after_fetch_in_this_epoch() {
     guarded(&[Mutation::L5NotThisEpoch], || {
@@ -32,7 +32,7 @@ fn follower_joins_isr_only_at_or_above_high_watermark() {
     });
 }
 
-/// The case N7 of the simulation's scenarios.
+/// Covers scenario N7 of the simulation.
 #[test]
 fn follower_joins_isr_only_at_or_above_epoch_start() {
     guarded(&[Mutation::L5BelowEpochStart], || {
@@ -45,7 +45,7 @@ fn follower_joins_isr_only_at_or_above_epoch_start() {
     });
 }
 
-/// The case N9 of the simulation's scenarios.
+/// Covers scenario N9 of the simulation.
 #[test]
 fn addition_to_isr_compares_registration_of_follower() {
     guarded(&[Mutation::E4NoEpoch], || {
@@ -64,7 +64,7 @@ fn addition_to_isr_compares_registration_of_follower() {
     });
 }
 
-/// The case N10 of the simulation's scenarios.
+/// Covers scenario N10 of the simulation.
 #[test]
 fn stopping_broker_leaves_isr_and_cannot_join_again() {
     guarded(&[Mutation::U5TakenBack], || {
@@ -92,7 +92,7 @@ fn lagging_follower_leaves_isr_after_lag_time_and_not_before() {
     assert_eq!(world.wants(&leader, secs(31)), None, "it had all records at second 1");
     let change = world.wants(&leader, secs(32)).unwrap();
     assert_eq!((isr_of(&change), elr_of(&change)), (vec![1], vec![]));
-    // At second 33 it has all records of second 20.
+    // At second 33, the follower has all records that the leader had at second 20.
     fetch(&world, &mut leader, 2, 20, secs(33));
     leader.appended(at(30));
     assert_eq!(world.wants(&leader, secs(63)), None);
@@ -206,7 +206,7 @@ fn leader_is_at_rest_while_its_isr_has_all_records() {
     assert!(!leader.is_idle());
 }
 
-// Rule L6.
+// Checks rule L6.
 #[test]
 fn followers_have_time_to_fetch_first_append_after_a_rest() {
     let world = World::new(&[1, 2, 3]);

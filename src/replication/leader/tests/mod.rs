@@ -1,4 +1,4 @@
-//! High watermark, positions of followers, and proposed changes of a leader.
+//! Tests a leader's high watermark, the positions of its followers, and the changes that it proposes.
 
 mod isr;
 
@@ -10,7 +10,7 @@ use crate::testing::{World, at, entry, guarded, id, ids, rules, secs, topic, unk
 
 pub(super) const NOW: Duration = Duration::from_secs(1);
 
-/// A follower with its current broker epoch fetches from `log_end`.
+/// Lets the follower `raw` fetch from `log_end` with its current broker epoch.
 pub(super) fn fetch(world: &World, leader: &mut Leader, raw: i32, log_end: i64, now: Duration) {
     assert_eq!(leader.fetched(world.me(raw), at(log_end), now), Ok(true));
 }
@@ -23,7 +23,8 @@ pub(super) fn elr_of(change: &PartitionChange) -> Vec<i32> {
     ids(&change.value.value.elr)
 }
 
-/// 1 leads, 2 is in the ISR, 3 is not; 2 has fetched everything up to 10.
+/// Returns a partition that broker 1 leads. Broker 2 is in the ISR and has fetched up to offset 10. Broker 3
+/// is outside the ISR.
 pub(super) fn two_of_three() -> (World, Leader) {
     let world = World::with(&[1, 2, 3], |state| state.isr.truncate(2));
     let mut leader = world.leader(1, 1, 10, 5);
@@ -79,7 +80,7 @@ fn min_isr_is_limited_to_number_of_replicas() {
     assert_eq!(leader.advance(NOW), at(9));
 }
 
-/// The case N43 of the simulation's scenarios.
+/// Covers scenario N43 of the simulation.
 #[test]
 fn member_that_may_have_lost_data_blocks_high_watermark_and_does_not_count_for_min_isr() {
     guarded(&[Mutation::U2RefutedCounts], || {
@@ -91,7 +92,7 @@ fn member_that_may_have_lost_data_blocks_high_watermark_and_does_not_count_for_m
         world.show(&mut leader, 2, NOW);
         fetch(&world, &mut leader, 2, 10, NOW);
         assert_eq!((leader.isr_size(), leader.has_min_isr(), leader.advance(NOW)), (1, false, at(8)));
-        // It joins again with its new broker epoch.
+        // The member joins again with its new broker epoch.
         assert_eq!(
             world.changes(&mut leader, 2, NOW),
             PartitionOutcome::Written(PartitionEpoch(world.revision))
@@ -145,7 +146,7 @@ fn leader_forgets_position_of_follower_that_registers_again() {
     });
 }
 
-/// The case N6 of the simulation's scenarios.
+/// Covers scenario N6 of the simulation.
 #[test]
 fn fetch_with_another_broker_epoch_does_not_count() {
     guarded(&[Mutation::L3NoReplicaEpoch], || {
@@ -176,7 +177,8 @@ fn fetch_of_broker_without_replica_is_rejected() {
         Err(FollowerFetchError::NotAReplica),
         "nor is the leader"
     );
-    // A reassignment removes 2 (rule E1: in a new epoch; this test checks only the followers).
+    // A reassignment removes broker 2. By rule E1 that would begin a new epoch, but this test checks only the
+    // followers.
     world.write(|state| state.replicas = vec![id(1), id(7)]);
     world.show(&mut leader, 2, NOW);
     assert_eq!(leader.fetched(world.me(2), at(10), NOW), Err(FollowerFetchError::NotAReplica));
@@ -185,7 +187,7 @@ fn fetch_of_broker_without_replica_is_rejected() {
     assert_eq!((isr_of(&change), elr_of(&change)), (vec![1, 7], vec![]));
 }
 
-/// The case N14 of the simulation's scenarios.
+/// Covers scenario N14 of the simulation.
 #[test]
 fn member_counts_until_its_removal_is_committed() {
     guarded(&[Mutation::L4ShrinkEarly], || {
@@ -251,7 +253,7 @@ fn leader_proposes_one_change_at_a_time() {
     assert_eq!(isr_of(&world.wants(&leader, NOW).unwrap()), [1, 3]);
 }
 
-/// The case N15 of the simulation's scenarios.
+/// Covers scenario N15 of the simulation.
 #[test]
 fn late_outcome_is_not_applied_to_next_change() {
     let (mut world, mut leader) = two_of_three();
@@ -276,7 +278,8 @@ fn outcome_from_before_an_interruption_is_not_applied_to_next_change() {
     fetch(&world, &mut leader, 3, 10, NOW);
     let first = world.wants(&leader, NOW).unwrap();
     leader.sent(&first);
-    // The disk is full for a moment: the broker leads again in the same epoch. Meanwhile another change was written.
+    // The disk is full for a moment, and then the broker leads again in the same epoch. Another change was
+    // written in the meantime.
     let unsettled = leader.unsettled().unwrap();
     let mut leader = world.leader(1, 1, 10, 10);
     leader.resume(unsettled);
@@ -293,7 +296,7 @@ fn outcome_from_before_an_interruption_is_not_applied_to_next_change() {
     assert_eq!(leader.advance(secs(100)), at(10), "the addition counts");
 }
 
-// N16, KAFKA-15021.
+// Covers scenario N16 of the simulation (KAFKA-15021).
 #[test]
 fn caught_up_follower_that_may_join_holds_high_watermark_back_until_lag_time() {
     let (world, mut leader) = two_of_three();
@@ -353,7 +356,7 @@ fn acks_all_needs_min_isr() {
     });
 }
 
-/// The case N41 of the simulation's scenarios.
+/// Covers scenario N41 of the simulation.
 #[test]
 fn unknown_outcome_is_not_treated_as_rejection() {
     guarded(&[Mutation::E9UnknownIsRejected], || {
@@ -363,7 +366,7 @@ fn unknown_outcome_is_not_treated_as_rejection() {
         let add = world.wants(&leader, NOW).unwrap();
         leader.sent(&add);
         leader.outcome(add.read, &unknown());
-        // An unchanged record proves nothing.
+        // An unchanged partition record does not prove that the change has failed.
         world.show(&mut leader, 1, secs(50));
         leader.appended(at(20));
         assert_eq!(leader.advance(secs(50)), at(10), "the follower may join the ISR at any moment");
@@ -389,7 +392,8 @@ fn leader_settles_unknown_outcome_by_rewriting_record() {
     assert_eq!((isr_of(&end), end.read), (vec![1], add.read), "nothing else is proposed");
     leader.sent(&end);
     assert_eq!(world.wants(&leader, NOW), None);
-    // If the rewrite is rejected or its outcome is unknown, the first outcome stays unknown, and the addition counts.
+    // If the rewrite is rejected or its outcome is unknown, the first outcome stays unknown, and the added
+    // follower still counts.
     for outcome in [PartitionOutcome::Rejected, unknown()] {
         leader.outcome(end.read, &outcome);
         leader.appended(at(20));
@@ -413,7 +417,8 @@ fn unknown_outcome_without_a_record_is_settled_although_topic_changed() {
     assert_eq!(shrink.read.get(), 0);
     leader.sent(&shrink);
     leader.outcome(shrink.read, &unknown());
-    // Partitions were added meanwhile: the topic's value has changed, and this partition still has no record.
+    // Partitions were added in the meantime, so the topic's value in etcd has changed. This partition still
+    // has no partition record of its own.
     world.revision += 1;
     let revision = world.revision;
     Arc::make_mut(world.image.topics.get_mut(&topic()).unwrap()).mod_revision = revision;
@@ -482,7 +487,7 @@ fn raised_min_isr_stops_commits_until_isr_is_large_enough() {
     assert_eq!(world.wants(&leader, NOW), None);
 }
 
-/// The case N46 of the simulation's scenarios.
+/// Covers scenario N46 of the simulation.
 #[test]
 fn leader_whose_registration_ended_cannot_change_record() {
     for again in [false, true] {
