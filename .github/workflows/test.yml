@@ -35,7 +35,7 @@ jobs:
       - uses: actions/setup-node@v4
         with:
           node-version: 20
-      # The set-up takes MinIO, cargo-deny and actionlint from conda-forge.
+      # The set-up takes MinIO, cargo-deny, actionlint and ShellCheck from conda-forge.
       - uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
