@@ -38,7 +38,7 @@ pub fn error_code(key: i16, v: i16, id: i32, response: Bytes) -> i16 {
 }
 
 /// The error code that a sample request gets on a broker without SASL and without an authorizer.
-pub const fn expected(key: i16) -> i16 {
+pub fn expected(key: i16) -> i16 {
     match apis::name(key) {
         "SaslHandshake" | "SaslAuthenticate" => ILLEGAL_SASL_STATE,
         "CreateAcls" | "DeleteAcls" => SECURITY_DISABLED,

@@ -64,7 +64,7 @@ pub fn error(key: i16, v: i16, id: i32, answer: Bytes) -> ErrorCode {
 }
 
 /// The error that a sample request gets.
-pub const fn expected(key: i16, topic_exists: bool) -> ErrorCode {
+pub fn expected(key: i16, topic_exists: bool) -> ErrorCode {
     match apis::name(key) {
         "ShareGroupDescribe" | "DeleteShareGroupOffsets" => ErrorCode::GroupIdNotFound,
         // The group has no state in the partition.

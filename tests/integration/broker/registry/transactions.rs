@@ -42,7 +42,7 @@ pub fn error_code(key: i16, v: i16, id: i32, response: Bytes) -> i16 {
 }
 
 /// The error code that a sample request gets.
-pub const fn expected(key: i16, topic_exists: bool) -> i16 {
+pub fn expected(key: i16, topic_exists: bool) -> i16 {
     match apis::name(key) {
         "AddPartitionsToTxn" | "WriteTxnMarkers" | "TxnOffsetCommit" if !topic_exists => {
             UNKNOWN_TOPIC_OR_PARTITION
